@@ -20,18 +20,24 @@ pub async fn ensure(
     request: EnsureAgeKeyRequest,
 ) -> Result<EnsureAgeKeyResponse, ApiError> {
     authorize(context, &request)?;
+
     let stack = request.stack.as_str();
     let needs_key = request.rotate || keys_of(&context.view().await?, stack).next().is_none();
     let new_key = if needs_key { Some(generate(context, stack).await?) } else { None };
+
     if needs_key || request.remove_previous {
-        let commit = context.write_idempotent(|tx| {
-            let mut cluster = stored_cluster(tx.view())?.clone();
-            edit(&mut cluster.keys.get_or_insert_default().age_keys, &request, new_key.clone())?;
-            Ok(tx.update(cluster)?)
-        });
-        commit.await?;
+        context
+            .write_idempotent(|tx| {
+                let mut cluster = stored_cluster(tx.view())?.clone();
+                let keys = &mut cluster.keys.get_or_insert_default().age_keys;
+                edit(keys, &request, new_key.clone())?;
+                Ok(tx.update(cluster)?)
+            })
+            .await?;
     }
+
     let view = context.store.view();
+    // Keys are stored from oldest to newest, and the newest is the current one.
     let mut recipients: Vec<_> = keys_of(&view, stack).map(|key| key.recipient.clone()).collect();
     let recipient = recipients.pop().unwrap_or_default();
     Ok(EnsureAgeKeyResponse { recipient, previous_recipients: recipients })
@@ -44,8 +50,9 @@ fn authorize(context: &ControlContext, request: &EnsureAgeKeyRequest) -> Result<
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         return operator::check_stack(client, &request.stack);
     }
-    if operator::restricted_client(client).is_some() && (request.rotate || request.remove_previous)
-    {
+
+    let changes_keys = request.rotate || request.remove_previous;
+    if changes_keys && operator::restricted_client(client).is_some() {
         let message = "only an admin may rotate or remove the cluster-wide age keys";
         return Err(ApiError::Denied(message.into()));
     }
@@ -53,8 +60,10 @@ fn authorize(context: &ControlContext, request: &EnsureAgeKeyRequest) -> Result<
 }
 
 async fn generate(context: &ControlContext, stack: &str) -> Result<AgeKey, ApiError> {
-    let pair = helper(context)?.generate_key().await;
-    let pair = pair.map_err(|e| ApiError::Internal(format!("cannot generate an age key: {e}")))?;
+    let pair = helper(context)?
+        .generate_key()
+        .await
+        .map_err(|error| ApiError::Internal(format!("cannot generate an age key: {error}")))?;
     Ok(AgeKey { stack: stack.to_owned(), recipient: pair.recipient, private_key: pair.private_key })
 }
 
@@ -68,13 +77,15 @@ fn edit(
     if request.rotate || !keys.iter().any(in_scope) {
         keys.extend(new_key);
     }
+
     if request.remove_previous {
         let current = keys.iter().rfind(|key| in_scope(key)).cloned();
         keys.retain(|key| !in_scope(key));
         keys.extend(current);
     }
-    if keys.iter().filter(|key| in_scope(key)).count() > MAX_KEYS_PER_SCOPE || keys.len() > MAX_KEYS
-    {
+
+    let keys_in_scope = keys.iter().filter(|key| in_scope(key)).count();
+    if keys_in_scope > MAX_KEYS_PER_SCOPE || keys.len() > MAX_KEYS {
         return Err(ApiError::Conflict(format!(
             "too many age keys: the limit is {MAX_KEYS_PER_SCOPE} for the cluster and for each \
              stack, and {MAX_KEYS} in total; remove old keys with 'swarmctl secret age-key \
@@ -91,14 +102,21 @@ fn keys_of<'a>(view: &'a View, stack: &'a str) -> impl Iterator<Item = &'a AgeKe
 
 /// Returns the keys that may decrypt the secrets of `stack`, which is empty for secrets outside of stacks.
 pub fn private_keys(view: &View, stack: &str) -> Vec<String> {
-    let own = keys_of(view, stack).filter(|_| !stack.is_empty());
-    own.chain(keys_of(view, "")).map(|key| key.private_key.clone()).collect()
+    let mut keys = Vec::new();
+    if !stack.is_empty() {
+        keys.extend(keys_of(view, stack));
+    }
+    keys.extend(keys_of(view, ""));
+
+    keys.into_iter().map(|key| key.private_key.clone()).collect()
 }
 
 /// Returns the implementation of key generation and decryption.
 pub fn helper(context: &ControlContext) -> Result<&dyn Sops, ApiError> {
-    let missing = || ApiError::Unsupported("this manager does not support SOPS".into());
-    context.sops.as_deref().ok_or_else(missing)
+    context
+        .sops
+        .as_deref()
+        .ok_or_else(|| ApiError::Unsupported("this manager does not support SOPS".into()))
 }
 
 /// Describes a request for the audit log.
@@ -107,7 +125,11 @@ pub fn describe(request: &EnsureAgeKeyRequest) -> String {
         "" => "age key".to_owned(),
         stack => format!("age key of stack {stack}"),
     };
-    let actions = [(request.rotate, " (rotate)"), (request.remove_previous, " (remove previous)")];
-    text.extend(actions.into_iter().filter_map(|(is_set, action)| is_set.then_some(action)));
+    if request.rotate {
+        text.push_str(" (rotate)");
+    }
+    if request.remove_previous {
+        text.push_str(" (remove previous)");
+    }
     text
 }

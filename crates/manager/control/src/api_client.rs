@@ -23,6 +23,7 @@ const MAX_QUOTED_BYTES: usize = 100;
 /// Maximum certificate validity. Longer-lived clients must be recreated.
 const MAX_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
+/// Registers a client and signs its certificate request with the cluster's CA.
 pub async fn create(
     context: &ControlContext,
     request: CreateApiClientRequest,
@@ -30,7 +31,8 @@ pub async fn create(
     name::validate_secret_or_config(&request.name).map_err(|e| ApiError::Invalid(e.to_string()))?;
     let validity = request.validity.as_ref().map(to_std).unwrap_or_default();
     if validity.is_zero() || validity > MAX_VALIDITY {
-        let (validity, max) = (duration::format(validity), duration::format(MAX_VALIDITY));
+        let validity = duration::format(validity);
+        let max = duration::format(MAX_VALIDITY);
         let message = format!(
             "invalid client certificate validity {validity}: must be greater than 0 and at most \
              {max}"
@@ -39,47 +41,66 @@ pub async fn create(
     }
     check_stacks(&request)?;
     check_image_patterns(&request)?;
-    let (id, now) = (context.nth_new_id(0), context.clock.now());
-    match context.write_idempotent(|tx| add_client(tx, &id, &request, validity, now)).await? {
-        Some(response) => Ok(response),
-        // Certificates are not stored, so a retried request receives a new certificate for the same key.
-        None => context.write(|tx| reissue_certificate(tx, &id, &request, validity, now)).await,
+
+    let id = context.nth_new_id(0);
+    let now = context.clock.now();
+    let added = context.write_idempotent(|tx| add_client(tx, &id, &request, validity, now)).await?;
+    if let Some(response) = added {
+        return Ok(response);
     }
+
+    // An earlier attempt of this request added the client, but its response was lost. Certificates
+    // are not stored, so the client receives a new one for the same key.
+    context.write(|tx| reissue_certificate(tx, &id, &request, validity, now)).await
 }
 
 fn check_stacks(request: &CreateApiClientRequest) -> Result<(), ApiError> {
-    let (role, stacks) = (request.role(), &request.stacks);
+    let role = request.role();
+    let stacks = &request.stacks;
     if role != ClientRole::Operator && !stacks.is_empty() {
         let message = format!("stacks apply only to operators, not to the role {}", role.as_str());
         return Err(ApiError::Invalid(message));
     }
+
     if stacks.len() > MAX_STACKS {
         let message = format!("too many stacks: {}, the limit is {MAX_STACKS}", stacks.len());
         return Err(ApiError::Invalid(message));
     }
-    let invalid = |error: name::NameError| ApiError::Invalid(format!("stack: {error}"));
-    stacks.iter().try_for_each(|stack| name::validate_service(stack)).map_err(invalid)
+
+    for stack in stacks {
+        name::validate_service(stack)
+            .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+    }
+    Ok(())
 }
 
 fn check_image_patterns(request: &CreateApiClientRequest) -> Result<(), ApiError> {
-    let (role, patterns) = (request.role(), &request.images);
-    let message = if role != ClientRole::Operator && !patterns.is_empty() {
-        format!("image patterns apply only to operators, not to the role {}", role.as_str())
-    } else if patterns.len() > MAX_IMAGE_PATTERNS {
-        format!("too many image patterns: {}, the limit is {MAX_IMAGE_PATTERNS}", patterns.len())
-    } else if let Some(index) =
-        patterns.iter().position(|pattern| !image_access::is_valid_pattern(pattern))
+    let role = request.role();
+    let patterns = &request.images;
+    if role != ClientRole::Operator && !patterns.is_empty() {
+        return Err(ApiError::Invalid(format!(
+            "image patterns apply only to operators, not to the role {}",
+            role.as_str()
+        )));
+    }
+
+    if patterns.len() > MAX_IMAGE_PATTERNS {
+        return Err(ApiError::Invalid(format!(
+            "too many image patterns: {}, the limit is {MAX_IMAGE_PATTERNS}",
+            patterns.len()
+        )));
+    }
+
+    if let Some(invalid) = patterns.iter().find(|pattern| !image_access::is_valid_pattern(pattern))
     {
-        let mut pattern = sanitize::escape_single_line(&patterns[index]).into_owned();
+        let mut pattern = sanitize::escape_single_line(invalid).into_owned();
         sanitize::truncate_middle(&mut pattern, MAX_QUOTED_BYTES);
-        format!(
+        return Err(ApiError::Invalid(format!(
             "invalid image pattern \"{pattern}\": expected a repository as 'image ls' shows it, \
              without a tag, or a prefix followed by *"
-        )
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::Invalid(message))
+        )));
+    }
+    Ok(())
 }
 
 fn add_client(
@@ -90,6 +111,7 @@ fn add_client(
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
     let mut cluster = stored_cluster(tx.view())?.clone();
+
     // The name of an expired client can be reused.
     cluster
         .api_clients
@@ -103,6 +125,7 @@ fn add_client(
             "the swarm has reached the limit of {MAX_CLIENTS} clients: remove unused clients"
         )));
     }
+
     let response = issue_certificate(&cluster, id, request, validity, now)?;
     cluster.api_clients.extend(response.client.clone());
     tx.update(cluster)?;
@@ -118,10 +141,12 @@ fn reissue_certificate(
 ) -> Result<CreateApiClientResponse, ApiError> {
     let mut cluster = stored_cluster(tx.view())?.clone();
     let response = issue_certificate(&cluster, id, request, validity, now)?;
-    let existing = cluster.api_clients.iter_mut().find(|existing| existing.id == id);
-    let not_found =
-        || ApiError::NotFound(format!("client {} was removed concurrently", request.name));
-    *existing.ok_or_else(not_found)? = response.client.clone().unwrap_or_default();
+
+    let Some(existing) = cluster.api_clients.iter_mut().find(|client| client.id == id) else {
+        let message = format!("client {} was removed concurrently", request.name);
+        return Err(ApiError::NotFound(message));
+    };
+    *existing = response.client.clone().unwrap_or_default();
     tx.update(cluster)?;
     Ok(response)
 }
@@ -134,22 +159,26 @@ fn issue_certificate(
     now: SystemTime,
 ) -> Result<CreateApiClientResponse, ApiError> {
     let root = cluster.root_ca.as_ref().ok_or_else(ApiError::initializing)?;
-    let (name, role) = (&request.name, request.role());
+    let name = &request.name;
+    let role = request.role();
     let certificate_pem =
         Signer::new(cluster)?.sign_for_client(&request.csr_der, name, role, validity, now)?;
-    let digest = pem_digest(&certificate_pem);
+    let digest =
+        pem_digest(&certificate_pem).map_err(|error| ApiError::Internal(error.to_string()))?;
+
     let client = ApiClient {
         id: id.to_owned(),
         name: name.clone(),
         role: role.into(),
         created_at: Some(timestamp(now)),
         expires_at: Some(timestamp(now + validity)),
-        digest: digest.map_err(|error| ApiError::Internal(error.to_string()))?,
+        digest,
         root_ca_digest: issuing_digest(root),
         stacks: request.stacks.clone(),
         images: request.images.clone(),
         grants: Vec::new(),
     };
+
     let root_ca_pem = trusted_roots(root);
     Ok(CreateApiClientResponse { client: Some(client), certificate_pem, root_ca_pem })
 }
@@ -158,18 +187,26 @@ fn is_expired(client: &ApiClient, now: SystemTime) -> bool {
     client.expires_at.as_ref().is_some_and(|end| to_nanos(end) <= time::unix_nanos(now))
 }
 
+/// Removes the client with the given ID or name, which revokes its certificate.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveApiClientRequest,
 ) -> Result<RemoveApiClientResponse, ApiError> {
-    let removed = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let is_match =
-            |existing: &ApiClient| [&existing.id, &existing.name].contains(&&request.client);
-        let index = cluster.api_clients.iter().position(is_match);
-        let missing = || ApiError::NotFound(format!("client {} not found", request.client));
-        cluster.api_clients.remove(index.ok_or_else(missing)?);
-        Ok(tx.update(cluster)?)
-    });
-    removed.await.map(|_| RemoveApiClientResponse {})
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let index = cluster
+                .api_clients
+                .iter()
+                .position(|client| client.id == request.client || client.name == request.client)
+                .ok_or_else(|| {
+                    ApiError::NotFound(format!("client {} not found", request.client))
+                })?;
+
+            cluster.api_clients.remove(index);
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+
+    Ok(RemoveApiClientResponse {})
 }

@@ -66,6 +66,7 @@ impl AttachmentService {
                  {MAX_ATTACHMENTS} attachments"
             )));
         }
+
         let mut connector = self.connector.lock().await;
         if connector.is_none() {
             let view = self.store.view();
@@ -74,11 +75,17 @@ impl AttachmentService {
             *connector = Some(result.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?);
         }
         let Some(connector) = connector.as_mut() else { return Err(ApiError::no_leader()) };
-        let apply = |tx: &mut Transaction| sync_attachments(tx, connector, node_id, &request);
-        self.store.transact(self.clock.now_nanos(), apply).await
+
+        self.store
+            .transact(self.clock.now_nanos(), |tx| {
+                sync_attachments(tx, connector, node_id, &request)
+            })
+            .await
     }
 }
 
+/// Replaces the node's attachments with the requested ones. An attachment that is invalid or
+/// receives no address is rejected individually, and the others are still stored.
 fn sync_attachments(
     tx: &mut Transaction,
     connector: &mut NetworkConnector,
@@ -86,13 +93,19 @@ fn sync_attachments(
     request: &SyncAttachmentsRequest,
 ) -> Result<SyncAttachmentsResponse, ApiError> {
     let view = tx.view().clone();
-    let node_removed = || ApiError::NodeRemoved(node_id.to_owned());
-    let node = view.get::<Node>(node_id).ok_or_else(node_removed)?;
+    let node =
+        view.get::<Node>(node_id).ok_or_else(|| ApiError::NodeRemoved(node_id.to_owned()))?;
+
     let version = node.attachments_version;
     if version != request.base_version {
         return Ok(SyncAttachmentsResponse { version, outdated: true, ..Default::default() });
     }
-    let (mut requested, mut desired, mut rejected) = (Vec::new(), Vec::new(), Vec::new());
+
+    // `requested` and `desired` are parallel. A rejection must name the network as the node sent
+    // it, whereas the allocator needs the resolved network ID.
+    let mut requested = Vec::new();
+    let mut desired = Vec::new();
+    let mut rejected = Vec::new();
     for attachment in &request.attachments {
         match validate_attachment(&view, node, attachment, &desired) {
             Ok(admitted) => {
@@ -105,6 +118,7 @@ fn sync_attachments(
             Err(error) => rejected.push(rejection(attachment, error)),
         }
     }
+
     let mut allocation = connector.sync_attachments(&view, node, desired);
     let mut attachments = Vec::new();
     for (attachment, result) in requested.into_iter().zip(allocation.results) {
@@ -113,12 +127,16 @@ fn sync_attachments(
             Err(reason) => rejected.push(rejection(attachment, ApiError::Conflict(reason))),
         }
     }
+
     if attachments == node.container_attachments {
         return Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false });
     }
+
     let version = version + 1;
     allocation.node.attachments_version = version;
-    allocation.networks.into_iter().try_for_each(|network| tx.update(network))?;
+    for network in allocation.networks {
+        tx.update(network)?;
+    }
     tx.update(allocation.node)?;
     Ok(SyncAttachmentsResponse { version, attachments, rejected, outdated: false })
 }
@@ -126,19 +144,17 @@ fn sync_attachments(
 /// Returns the store version at which the container claimed its current DNS name and aliases. Changing any of them
 /// counts as a new claim.
 fn claimed_at(view: &View, node: &Node, attachment: &ContainerAttachment) -> u64 {
-    let is_same = |stored: &&ContainerAttachment| {
-        (&stored.container_id, &stored.network_id, &stored.name, &stored.aliases)
-            == (
-                &attachment.container_id,
-                &attachment.network_id,
-                &attachment.name,
-                &attachment.aliases,
-            )
-    };
-    node.container_attachments
-        .iter()
-        .find(is_same)
-        .map_or(view.version() + 1, |stored| stored.claimed_at)
+    let unchanged = node.container_attachments.iter().find(|stored| {
+        stored.container_id == attachment.container_id
+            && stored.network_id == attachment.network_id
+            && stored.name == attachment.name
+            && stored.aliases == attachment.aliases
+    });
+
+    match unchanged {
+        Some(stored) => stored.claimed_at,
+        None => view.version() + 1,
+    }
 }
 
 /// Validates the container's ID, name and aliases.
@@ -151,22 +167,27 @@ fn check_names(node: &Node, attachment: &ContainerAttachment) -> Result<(), ApiE
             format!("invalid container ID: expected up to {CONTAINER_ID_LEN} hexadecimal digits");
         return Err(ApiError::Invalid(message));
     }
+
     for name in std::iter::once(&attachment.name).chain(&attachment.aliases) {
         name::validate_container_hostname(name)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
-    let is_new = |alias: &String| {
-        !node.container_attachments.iter().any(|existing| existing.aliases.contains(alias))
-    };
-    let new_dotted_alias =
-        attachment.aliases.iter().find(|alias| alias.contains('.') && is_new(alias));
-    match new_dotted_alias.filter(|_| node.role() == NodeRole::Worker) {
-        Some(alias) => Err(ApiError::Denied(format!(
-            "alias {alias} is not allowed on a worker, because it would shadow an external domain \
-             name: use an alias without dots, a service, or a container on a manager"
-        ))),
-        None => Ok(()),
+
+    if node.role() != NodeRole::Worker {
+        return Ok(());
     }
+    for alias in attachment.aliases.iter().filter(|alias| alias.contains('.')) {
+        // A node that has been demoted keeps the aliases that it registered as a manager.
+        let is_stored =
+            node.container_attachments.iter().any(|stored| stored.aliases.contains(alias));
+        if !is_stored {
+            return Err(ApiError::Denied(format!(
+                "alias {alias} is not allowed on a worker, because it would shadow an external \
+                 domain name: use an alias without dots, a service, or a container on a manager"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Validates an attachment and resolves its network ID. `accepted` contains the attachments validated so far.
@@ -176,25 +197,23 @@ fn validate_attachment(
     attachment: &ContainerAttachment,
     accepted: &[ContainerAttachment],
 ) -> Result<ContainerAttachment, ApiError> {
-    let is_same_attachment = |other: &ContainerAttachment, network_id: &str| {
-        other.container_id == attachment.container_id && other.network_id == network_id
-    };
     check_names(node, attachment)?;
+
     // Existing attachments remain valid regardless of later changes to the network.
-    let exists = node
-        .container_attachments
-        .iter()
-        .any(|existing| is_same_attachment(existing, &attachment.network_id));
-    if exists && !accepted.iter().any(|other| is_same_attachment(other, &attachment.network_id)) {
+    let container_id = &attachment.container_id;
+    let is_stored = is_attached(&node.container_attachments, container_id, &attachment.network_id);
+    if is_stored && !is_attached(accepted, container_id, &attachment.network_id) {
         return Ok(attachment.clone());
     }
+
     let network = view.resolve::<Network>(&attachment.network_id)?;
     let name = network.name();
-    if accepted.iter().any(|other| is_same_attachment(other, &network.id)) {
+    if is_attached(accepted, container_id, &network.id) {
         let message =
             format!("container {} is already attached to network {name}", attachment.name);
         return Err(ApiError::AlreadyExists(message));
     }
+
     if !network.spec.as_ref().is_some_and(|spec| spec.attachable) {
         return Err(ApiError::Denied(format!("network {name} not manually attachable")));
     }
@@ -204,12 +223,16 @@ fn validate_attachment(
             "network {name} is a swarm-scoped {driver} network: only services can attach to it"
         )));
     }
+
     if network.subnet.is_empty() {
         return Err(ApiError::Unavailable(format!("network {name} has no subnet yet")));
     }
-    let attached = accepted.iter().filter(|other| other.container_id == attachment.container_id);
-    let attached = attached.filter_map(|other| view.get::<Network>(&other.network_id));
-    if let Some((other, subnet, other_subnet)) = find_overlap(network, attached) {
+
+    let other_networks = accepted
+        .iter()
+        .filter(|other| other.container_id == attachment.container_id)
+        .filter_map(|other| view.get::<Network>(&other.network_id));
+    if let Some((other, subnet, other_subnet)) = find_overlap(network, other_networks) {
         return Err(ApiError::Conflict(format!(
             "container {} cannot attach to both network {name} and network {}: subnets {subnet} \
              and {other_subnet} overlap",
@@ -217,7 +240,14 @@ fn validate_attachment(
             other.name()
         )));
     }
+
     Ok(ContainerAttachment { network_id: network.id.clone(), ..attachment.clone() })
+}
+
+fn is_attached(attachments: &[ContainerAttachment], container_id: &str, network_id: &str) -> bool {
+    attachments.iter().any(|attachment| {
+        attachment.container_id == container_id && attachment.network_id == network_id
+    })
 }
 
 fn rejection(attachment: &ContainerAttachment, error: ApiError) -> RejectedAttachment {

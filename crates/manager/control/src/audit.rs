@@ -36,21 +36,23 @@ impl audit_server::Audit for AuditService {
         let node_id = calling_node(&request)?;
         let view = self.store.view();
         let node = view.get::<Node>(&node_id).ok_or(ApiError::NodeRemoved(node_id))?;
+
         // A demoted node may still have a manager's certificate.
         let caller = request.extensions().get::<Caller>();
         let is_manager = matches!(caller, Some(Caller::Node { role: NodeRole::Manager, .. }))
             && node.role() == NodeRole::Manager;
+
         let report = request.into_inner();
         if report.events.len() > MAX_BATCH_SIZE {
             return Err(Status::invalid_argument(format!(
                 "a report has at most {MAX_BATCH_SIZE} events"
             )));
         }
+
         if is_manager {
-            report
-                .events
-                .into_iter()
-                .for_each(|event| self.recorder.record(fill_defaults(node, event)));
+            for event in report.events {
+                self.recorder.record(fill_defaults(node, event));
+            }
             self.recorder.record_dropped(report.dropped);
         } else {
             let events = attribute_to_worker(node, report, self.clock.now_nanos());
@@ -58,6 +60,7 @@ impl audit_server::Audit for AuditService {
                 return Err(Status::resource_exhausted("the audit queue is full: retry later"));
             }
         }
+
         Ok(Response::new(ReportAuditEventsResponse {}))
     }
 }
@@ -79,24 +82,34 @@ fn attribute_to_worker(
     report: ReportAuditEventsRequest,
     now: i64,
 ) -> Vec<AuditEvent> {
-    // Report the worker's dropped events as an event, because the log's `dropped` counter does not identify the node.
-    let overflow = (report.dropped > 0).then(|| AuditEvent {
-        action: "drop_audit_events".into(),
-        outcome: OUTCOME_UNKNOWN.into(),
-        count: u32::try_from(report.dropped).unwrap_or(u32::MAX),
-        ..AuditEvent::default()
-    });
-    let attribute = |mut event: AuditEvent| {
-        event.node.clear();
-        // Client names never contain `@`, so this value would impersonate another node or its root user.
-        if event.user.contains('@') {
-            event.user.clear();
-        }
-        event.timestamp =
-            Some(from_nanos(event.timestamp.as_ref().map_or(now, to_nanos).clamp(0, now.max(0))));
-        fill_defaults(worker, event)
-    };
-    report.events.into_iter().chain(overflow).map(attribute).collect()
+    let mut events = report.events;
+
+    // The log's `dropped` counter does not identify the node, so a worker's losses become an event.
+    if report.dropped > 0 {
+        events.push(AuditEvent {
+            action: "drop_audit_events".into(),
+            outcome: OUTCOME_UNKNOWN.into(),
+            count: u32::try_from(report.dropped).unwrap_or(u32::MAX),
+            ..AuditEvent::default()
+        });
+    }
+
+    events.into_iter().map(|event| attribute_event(worker, event, now)).collect()
+}
+
+/// Overwrites the fields of an event that a compromised worker could forge.
+fn attribute_event(worker: &Node, mut event: AuditEvent, now: i64) -> AuditEvent {
+    event.node.clear();
+    // Client names never contain `@`, so this value would impersonate another node or its root
+    // user.
+    if event.user.contains('@') {
+        event.user.clear();
+    }
+
+    let reported_at = event.timestamp.as_ref().map_or(now, to_nanos);
+    event.timestamp = Some(from_nanos(reported_at.clamp(0, now.max(0))));
+
+    fill_defaults(worker, event)
 }
 
 fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsResponse {
@@ -106,7 +119,10 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
             && (request.user.is_empty() || event.user == request.user)
             && event.object.contains(&request.object)
     };
-    let (mut events, mut dropped, mut cursor) = (Vec::new(), 0, request.after.clone());
+
+    let mut events = Vec::new();
+    let mut dropped = 0;
+    let mut cursor = request.after.clone();
     for batch in view.all::<AuditBatch>().filter(|batch| batch.id > request.after) {
         cursor.clone_from(&batch.id);
         let before = events.len();
@@ -115,6 +131,7 @@ fn list(view: &View, request: &ListAuditEventsRequest) -> ListAuditEventsRespons
             dropped += batch.dropped;
         }
     }
+
     // Events reported by workers arrive slightly later than manager events.
     events.sort_by_key(|event| event.timestamp.as_ref().map_or(0, to_nanos));
     ListAuditEventsResponse { events, dropped, cursor }

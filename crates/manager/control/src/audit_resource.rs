@@ -36,17 +36,25 @@ pub fn describe_volume(view: &View, reference: &str) -> String {
 
 /// Lists the first services that a batch changes.
 pub fn describe_services(view: &View, request: &BatchUpdateServicesRequest) -> String {
-    let created = request.creations.iter().filter_map(|request| request.spec.as_ref());
-    let created = created.map(|spec| spec.name().to_owned());
-    let updated = request.updates.iter().map(|request| &request.service_id);
-    let existing = updated.chain(request.removals.iter().map(|request| &request.service));
-    let name =
-        |id: &String| view.resolve::<Service>(id).map_or(id.as_str(), |s| s.name()).to_owned();
-    let mut names: Vec<String> = created.chain(existing.map(name)).collect();
-    let more = names.len().saturating_sub(MAX_LISTED_SERVICES);
+    let mut names: Vec<&str> = Vec::new();
+    for spec in request.creations.iter().filter_map(|creation| creation.spec.as_ref()) {
+        names.push(spec.name());
+    }
+
+    let updated = request.updates.iter().map(|update| update.service_id.as_str());
+    let removed = request.removals.iter().map(|removal| removal.service.as_str());
+    for reference in updated.chain(removed) {
+        names.push(view.resolve::<Service>(reference).map_or(reference, |service| service.name()));
+    }
+
+    let omitted = names.len().saturating_sub(MAX_LISTED_SERVICES);
     names.truncate(MAX_LISTED_SERVICES);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    format!("service {}{more}", names.join(", "))
+    let listed = names.join(", ");
+    if omitted > 0 {
+        format!("service {listed} and {omitted} more")
+    } else {
+        format!("service {listed}")
+    }
 }
 
 #[cfg(test)]

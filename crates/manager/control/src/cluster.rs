@@ -31,6 +31,7 @@ const MAX_TARGET_MANAGERS: u64 = 31;
 /// Minimum delay before a manager is replaced. Allows enough time for a host to reboot.
 const MIN_REPLACE_AFTER: Duration = Duration::from_secs(10);
 
+/// Returns the cluster, without the credentials that the caller may not read.
 pub async fn get(
     context: &ControlContext,
     _: GetClusterRequest,
@@ -41,6 +42,7 @@ pub async fn get(
     Ok(GetClusterResponse { cluster, caller: context.client.clone() })
 }
 
+/// Replaces the cluster's spec if the request has one, and rotates the requested tokens and keys.
 pub async fn update(
     context: &ControlContext,
     request: UpdateClusterRequest,
@@ -48,25 +50,23 @@ pub async fn update(
     if let Some(spec) = &request.spec {
         validate_spec(spec)?;
     }
+
     let before = context.store.view();
     let cluster = context
         .update_object(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
             let id = cluster.id.clone();
+
             if let Some(spec) = &request.spec {
-                let mut spec = log_settings::resolve(spec, cluster.spec.as_ref())?;
-                spec.http.take_if(|settings| *settings == HttpSettings::default());
-                if let Some(settings) = &mut spec.http {
-                    swarm_spec::route::canonicalize_settings(settings)
-                        .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
-                }
-                cluster.spec = Some(spec);
+                cluster.spec = Some(canonical_spec(spec, cluster.spec.as_ref())?);
             }
+
             rotate_join_tokens(&mut cluster, &request)?;
             keys::rotate(&mut cluster, &request)?;
             if request.rotate_tunnel_secret {
                 tunnel_secret::rotate(&mut cluster, context.clock.now(), rand::random());
             }
+
             context.set_expected_version(tx.view(), &mut cluster, request.version);
             tx.update(cluster)?;
             Ok(id)
@@ -74,10 +74,29 @@ pub async fn update(
         .await?;
 
     let after = context.store.view();
-    let checks = context.write_checks.iter();
-    let warnings = checks.flat_map(|check| check.cluster_warnings(&before, &after)).collect();
+    let warnings = context
+        .write_checks
+        .iter()
+        .flat_map(|check| check.cluster_warnings(&before, &after))
+        .collect();
     let cluster = Some(redact::cluster(cluster, context.client.as_ref()));
     Ok(UpdateClusterResponse { cluster, warnings })
+}
+
+/// Returns the spec to store: with canonical HTTP settings, and with the log credentials of
+/// `stored` in place of redacted ones.
+fn canonical_spec(
+    requested: &ClusterSpec,
+    stored: Option<&ClusterSpec>,
+) -> Result<ClusterSpec, ApiError> {
+    let mut spec = log_settings::resolve(requested, stored)?;
+
+    spec.http.take_if(|settings| *settings == HttpSettings::default());
+    if let Some(settings) = &mut spec.http {
+        swarm_spec::route::canonicalize_settings(settings)
+            .map_err(|error| ApiError::Invalid(format!("HTTP settings: {error}")))?;
+    }
+    Ok(spec)
 }
 
 fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
@@ -86,8 +105,10 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
         let message = format!("the swarm's name must be \"{CLUSTER_NAME}\", not \"{name}\"");
         return Err(ApiError::Invalid(message));
     }
-    let expiry = spec.node_cert_expiry.as_ref().map(to_std);
-    if let Some(expiry) = expiry.filter(|e| !CERT_EXPIRY_RANGE.contains(e)) {
+
+    if let Some(expiry) = spec.node_cert_expiry.as_ref().map(to_std)
+        && !CERT_EXPIRY_RANGE.contains(&expiry)
+    {
         return Err(ApiError::Invalid(format!(
             "certificate expiry {} is out of range: minimum certificate expiry time is: {}, \
              maximum: {}",
@@ -96,21 +117,26 @@ fn validate_spec(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(*CERT_EXPIRY_RANGE.end())
         )));
     }
+
     keys::check_auto_snapshots(spec)?;
+
     if spec.target_manager_count > MAX_TARGET_MANAGERS {
         let count = spec.target_manager_count;
         let message =
             format!("spare managers: {count} is out of range, expected 0 to {MAX_TARGET_MANAGERS}");
         return Err(ApiError::Invalid(message));
     }
-    let replace_after = spec.manager_replace_after.as_ref().map(to_std);
-    if let Some(after) = replace_after.filter(|a| *a < MIN_REPLACE_AFTER) {
+
+    if let Some(after) = spec.manager_replace_after.as_ref().map(to_std)
+        && after < MIN_REPLACE_AFTER
+    {
         return Err(ApiError::Invalid(format!(
             "a manager must be unreachable for at least {} before it is replaced, got {}",
             duration::format(MIN_REPLACE_AFTER),
             duration::format(after)
         )));
     }
+
     if spec.heartbeat_period.is_some_and(|period| period.seconds < 0 || period.nanos < 0) {
         return Err(ApiError::Invalid(
             "heartbeat time period cannot be a negative duration".into(),
@@ -127,17 +153,19 @@ fn rotate_join_tokens(
     if !request.rotate_worker_token && !request.rotate_manager_token {
         return Ok(());
     }
+
     let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
     let root = Root::from_pem(&root_ca.certificate_pem, None)
         .map_err(|error| ApiError::Internal(error.to_string()))?;
-    let token = || JoinToken::generate(&root, &mut rand::rng()).to_string();
+
     let tokens = root_ca.join_tokens.get_or_insert_default();
     if request.rotate_worker_token {
-        tokens.worker = token();
+        tokens.worker = JoinToken::generate(&root, &mut rand::rng()).to_string();
     }
     if request.rotate_manager_token {
-        tokens.manager = token();
+        tokens.manager = JoinToken::generate(&root, &mut rand::rng()).to_string();
     }
+
     root_ca.temporary_tokens.retain(|token| match token.role() {
         NodeRole::Worker => !request.rotate_worker_token,
         NodeRole::Manager => !request.rotate_manager_token,

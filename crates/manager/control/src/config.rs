@@ -15,8 +15,8 @@ pub async fn create(
     request: CreateConfigRequest,
 ) -> Result<CreateConfigResponse, ApiError> {
     let spec = request.spec;
-    let build = |id| Config { id, spec, ..Config::default() };
-    let config = secret_config::create(context, build).await?;
+    let config =
+        secret_config::create(context, |id| Config { id, spec, ..Config::default() }).await?;
     Ok(CreateConfigResponse { config: Some(config) })
 }
 
@@ -26,8 +26,12 @@ pub async fn list(
 ) -> Result<ListConfigsResponse, ApiError> {
     let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
-    let is_match = |s: &&Config| filter.matches(*s, &[s.name()]);
-    let configs = view.all::<Config>().filter(is_match).cloned().collect();
+
+    let configs = view
+        .all::<Config>()
+        .filter(|config| filter.matches(*config, &[config.name()]))
+        .cloned()
+        .collect();
     Ok(ListConfigsResponse { configs })
 }
 
@@ -44,8 +48,7 @@ pub async fn update(
     context: &ControlContext,
     request: UpdateConfigRequest,
 ) -> Result<UpdateConfigResponse, ApiError> {
-    let spec = request.spec;
-    let desired = spec.map(|spec| Config { spec: Some(spec), ..Config::default() });
+    let desired = request.spec.map(|spec| Config { spec: Some(spec), ..Config::default() });
     let config =
         secret_config::update(context, &request.config_id, request.version, desired).await?;
     Ok(UpdateConfigResponse { config: Some(config) })

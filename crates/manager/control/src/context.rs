@@ -64,23 +64,16 @@ impl ControlContext {
     pub fn for_request<T>(&self, rpc_name: &str, request: &Request<T>) -> Result<Self, Status> {
         let replica_read = request.extensions().get::<ReplicaRead>().cloned();
         let client = calling_client(&self.store.view(), request)?;
-        let id = request.metadata().get(request_id::HEADER);
-        let id = id.map(|id| id.to_str().ok().filter(|id| request_id::is_valid(id)));
-        let idempotency_key = match id {
-            None => String::new(),
-            Some(Some(id)) => format!("{rpc_name}/{id}"),
-            Some(None) => {
-                let message =
-                    format!("{}: expected 1 to 64 alphanumeric characters", request_id::HEADER);
-                return Err(Status::invalid_argument(message));
-            }
-        };
+        let caller_name = request.extensions().get::<CallerName>();
+        let user = caller_name.map(|name| name.0.clone()).unwrap_or_default();
 
-        let user = request.extensions().get::<CallerName>().map(|name| name.0.clone());
-        let user = user.unwrap_or_default();
-
-        let client_id = client.as_ref().map_or("", |client| &client.id);
-        let retry_key = id.map(|_| format!("{client_id}/{idempotency_key}"));
+        let mut idempotency_key = String::new();
+        let mut retry_key = None;
+        if let Some(id) = validated_request_id(request)? {
+            let client_id = client.as_ref().map_or("", |client| &client.id);
+            idempotency_key = format!("{rpc_name}/{id}");
+            retry_key = Some(format!("{client_id}/{idempotency_key}"));
+        }
 
         let mut context = Self { idempotency_key, replica_read, client, user, ..self.clone() };
         context.write_checks.admission = self.admission().for_request(retry_key);
@@ -133,9 +126,23 @@ impl ControlContext {
 
     /// Reads back a newly written object, including its version.
     pub(crate) fn read_back<T: Stored>(&self, id: &str) -> Result<T, ApiError> {
-        let view = self.store.view();
-        let not_found = || ApiError::NotFound(format!("{} {id} was removed concurrently", T::NOUN));
-        view.get::<T>(id).cloned().ok_or_else(not_found)
+        match self.store.view().get::<T>(id) {
+            Some(object) => Ok(object.clone()),
+            None => Err(ApiError::NotFound(format!("{} {id} was removed concurrently", T::NOUN))),
+        }
+    }
+}
+
+/// Returns the ID that identifies a request across retries, if the client sent one.
+fn validated_request_id<T>(request: &Request<T>) -> Result<Option<&str>, Status> {
+    let Some(value) = request.metadata().get(request_id::HEADER) else { return Ok(None) };
+
+    match value.to_str() {
+        Ok(id) if request_id::is_valid(id) => Ok(Some(id)),
+        _ => Err(Status::invalid_argument(format!(
+            "{}: expected 1 to 64 alphanumeric characters",
+            request_id::HEADER
+        ))),
     }
 }
 

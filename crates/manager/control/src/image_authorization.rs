@@ -20,17 +20,22 @@ impl image_authorization_server::ImageAuthorization for ImageAuthorizationServic
 }
 
 fn authorize(view: &View, request: &AuthorizeImageRequest) -> AuthorizeImageResponse {
+    let denied = AuthorizeImageResponse::default();
+    let Some(task) = view.get::<Task>(&request.task_id) else { return denied };
+
     // The task state is reported by the node itself, so the desired state must be checked too.
-    let task = view.get::<Task>(&request.task_id).filter(|task| {
-        task.node_id == request.node_id
-            && view.get::<Node>(&task.node_id).is_some()
-            && task.should_run()
-            && !task.is_terminal()
-    });
-    let access = task.and_then(|task| Some((task, task.image_access_for(&request.reference)?)));
-    access.map_or_else(AuthorizeImageResponse::default, |(task, access)| AuthorizeImageResponse {
+    let is_active_on_node = task.node_id == request.node_id
+        && view.get::<Node>(&task.node_id).is_some()
+        && task.should_run()
+        && !task.is_terminal();
+    if !is_active_on_node {
+        return denied;
+    }
+
+    let Some(access) = task.image_access_for(&request.reference) else { return denied };
+    AuthorizeImageResponse {
         allowed: true,
         access: access.into(),
         stack: stack::namespace(task.service_annotations.as_ref()).to_owned(),
-    })
+    }
 }

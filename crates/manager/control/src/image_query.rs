@@ -16,8 +16,12 @@ pub struct ImageQuery {
 impl ImageQuery {
     /// Returns the query for one of the service's images, or `None` if it is an image ID.
     pub fn for_service(service: &Service, image: &str) -> Option<Self> {
+        if image.starts_with("sha256:") {
+            return None;
+        }
+
         Some(Self {
-            reference: ImageRef::parse(image).ok().filter(|_| !image.starts_with("sha256:"))?,
+            reference: ImageRef::parse(image).ok()?,
             auth: service.registry_auth.clone(),
             access: service.image_access_for(image),
             stack: stack::namespace(service.spec.as_ref()?.annotations.as_ref()).to_owned(),

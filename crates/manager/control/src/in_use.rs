@@ -14,12 +14,12 @@ pub fn service_names<'a>(
     view: &'a View,
     uses_object: impl Fn(&ServiceSpec) -> bool,
 ) -> Vec<String> {
-    let mut names: Vec<String> = current.map(|s| s.name().to_owned()).collect();
-    for service in view.all::<Service>().filter(|s| s.is_updating()) {
+    let mut names: Vec<String> = current.map(|service| service.name().to_owned()).collect();
+
+    for service in view.all::<Service>().filter(|service| service.is_updating()) {
         let name = service.name();
-        if service.previous_spec.as_ref().is_some_and(&uses_object)
-            && !names.iter().any(|n| n == name)
-        {
+        let rollback_uses_object = service.previous_spec.as_ref().is_some_and(&uses_object);
+        if rollback_uses_object && !names.iter().any(|listed| listed == name) {
             names.push(name.to_owned());
         }
     }
@@ -42,12 +42,17 @@ pub fn follow_secrets(view: &View) -> impl Iterator<Item = (&str, &str)> {
 
 /// Returns active tasks that were manually connected to the network.
 pub fn connected_tasks<'v>(view: &'v View, network_id: &'v str) -> impl Iterator<Item = &'v Task> {
-    let is_connected =
-        move |a: &NetworkAttachment| a.dynamic && !a.detaching && a.network_id == network_id;
-    // Tasks of a removed service are about to stop.
-    let has_service = move |t: &Task| view.get::<Service>(&t.service_id).is_some();
-    let is_active = move |t: &Task| !t.is_terminal() && t.should_run() && has_service(t);
-    view.all::<Task>().filter(move |t| is_active(t) && t.networks.iter().any(is_connected))
+    view.all::<Task>().filter(move |task| {
+        // Tasks of a removed service are about to stop.
+        let is_active = !task.is_terminal()
+            && task.should_run()
+            && view.get::<Service>(&task.service_id).is_some();
+        is_active && task.networks.iter().any(|attachment| is_connected(attachment, network_id))
+    })
+}
+
+fn is_connected(attachment: &NetworkAttachment, network_id: &str) -> bool {
+    attachment.dynamic && !attachment.detaching && attachment.network_id == network_id
 }
 
 /// Returns the standalone containers attached to the network, each with its node.

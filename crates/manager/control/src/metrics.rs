@@ -63,14 +63,13 @@ pub struct VolumeMetrics {
 }
 
 impl VolumeMetrics {
-    fn collect(view: &View) -> Vec<Self> {
-        let metrics = |volume: &Volume| Self {
+    fn new(view: &View, volume: &Volume) -> Self {
+        Self {
             name: volume.name().to_owned(),
             size_bytes: volume.size_bytes,
             is_available: unavailable_reason(view, volume).is_none(),
             operation: volume.operation.as_ref().map(|operation| operation.kind().noun()),
-        };
-        exported::<Volume>(view).into_iter().map(metrics).collect()
+        }
     }
 }
 
@@ -87,26 +86,23 @@ pub struct RaftMetrics {
 impl Metrics {
     /// Collects metrics from `view`. `usage` is keyed by service ID.
     pub fn collect(view: &View, usage: &BTreeMap<String, UsageSample>, raft: RaftMetrics) -> Self {
-        let services = exported::<Service>(view);
-        let updates = count_by_key(view.all::<Service>().map(|service| service.update_state()));
-        let service = |service: &Service| ServiceMetrics {
+        let services = exported::<Service>(view).into_iter().map(|service| ServiceMetrics {
             name: service.spec_name().to_owned(),
             is_job: service.is_job(),
             counts: task_counts(view, service),
             usage: usage.get(&service.id).copied(),
-        };
-        let node_key = |node: &Node| {
-            let availability = node.spec.as_ref().map(|spec| spec.availability());
-            (node.state(), availability.unwrap_or_default(), node.role())
-        };
+        });
+        let volumes =
+            exported::<Volume>(view).into_iter().map(|volume| VolumeMetrics::new(view, volume));
+
         Self {
             problems: Vec::new(),
             controllers: Vec::new(),
             nodes: count_by_key(view.all::<Node>().map(node_key)),
             tasks: count_by_key(view.all::<Task>().map(Task::state)),
-            updates,
-            services: services.into_iter().map(service).collect(),
-            volumes: VolumeMetrics::collect(view),
+            updates: count_by_key(view.all::<Service>().map(|service| service.update_state())),
+            services: services.collect(),
+            volumes: volumes.collect(),
             objects: BTreeMap::from([
                 object_count::<Node>(view),
                 object_count::<Service>(view),
@@ -121,6 +117,11 @@ impl Metrics {
             raft,
         }
     }
+}
+
+fn node_key(node: &Node) -> (NodeState, NodeAvailability, NodeRole) {
+    let availability = node.spec.as_ref().map(|spec| spec.availability());
+    (node.state(), availability.unwrap_or_default(), node.role())
 }
 
 fn object_count<T: Stored>(view: &View) -> (&'static str, u64) {

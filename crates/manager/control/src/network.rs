@@ -22,6 +22,7 @@ const DOCKER_MTU_OPTION: &str = "com.docker.network.driver.mtu";
 /// Maximum IPv4 packet size in bytes, including the container's packet and all encapsulation headers.
 const MAX_PACKET_SIZE: u32 = 65_535;
 
+/// Creates a network. The response warns about overlapping subnets and options without effect.
 pub async fn create(
     context: &ControlContext,
     request: CreateNetworkRequest,
@@ -29,9 +30,11 @@ pub async fn create(
     let spec =
         request.spec.ok_or_else(|| ApiError::Invalid("network spec must be provided".into()))?;
     let spec = validate_spec(spec)?;
+
     let id = context.nth_new_id(0);
     let network = Network { id: id.clone(), spec: Some(spec), ..Network::default() };
     context.write_idempotent(|tx| create_one(tx, network.clone())).await?;
+
     let network: Network = context.read_back(&id)?;
     let mut warnings = ipam::warnings(&context.store.view(), &network);
     warnings.extend(ignored_option_warnings(&network));
@@ -49,11 +52,12 @@ pub async fn update(
     context: &ControlContext,
     request: UpdateNetworkRequest,
 ) -> Result<UpdateNetworkResponse, ApiError> {
-    let missing = || {
+    let Some(spec) = request.spec.clone() else {
         let id = &request.network_id;
-        ApiError::Invalid(format!("network {id}: spec must be provided"))
+        return Err(ApiError::Invalid(format!("network {id}: spec must be provided")));
     };
-    let new_spec = validate_spec(request.spec.clone().ok_or_else(missing)?)?;
+    let new_spec = validate_spec(spec)?;
+
     let network: Network = context
         .update_object(&request.network_id, |tx| {
             let stored = tx.view().resolve::<Network>(&request.network_id)?.clone();
@@ -64,6 +68,7 @@ pub async fn update(
             Ok(id)
         })
         .await?;
+
     let warnings = ipam::warnings(&context.store.view(), &network);
     Ok(UpdateNetworkResponse { network: Some(network), warnings })
 }
@@ -74,11 +79,8 @@ pub fn apply_spec(
     mut network: Network,
     spec: NetworkSpec,
 ) -> Result<Network, ApiError> {
-    let [current, requested] =
-        [network.spec.clone().unwrap_or_default(), spec.clone()].map(|mut spec| {
-            spec.annotations.get_or_insert_default().labels.clear();
-            NetworkSpec { ipam: Vec::new(), ..spec }
-        });
+    let current = immutable_fields(network.spec.clone().unwrap_or_default());
+    let requested = immutable_fields(spec.clone());
     if current != requested {
         let fields = spec_diff::diff(&current, &requested).into_iter().map(|field| field.path);
         return Err(ApiError::Invalid(format!(
@@ -87,6 +89,7 @@ pub fn apply_spec(
             fields.collect::<Vec<_>>().join(" and ")
         )));
     }
+
     if network.is_configured_per_node() != spec.is_configured_per_node() {
         return Err(ApiError::Invalid(format!(
             "network {}: its subnets come from configuration network {} and cannot be changed",
@@ -94,11 +97,19 @@ pub fn apply_spec(
             spec.config_from
         )));
     }
+
     ipam::check_not_shrinking(&network, &spec)?;
     network.spec = Some(spec);
     ipam::check_ingress_overlap(view, &network)?;
     ipam::check_attached_overlap(view, &network)?;
     Ok(network)
+}
+
+/// Returns `spec` without the fields that an update may change: the labels and the subnets.
+fn immutable_fields(mut spec: NetworkSpec) -> NetworkSpec {
+    spec.annotations.get_or_insert_default().labels.clear();
+    spec.ipam.clear();
+    spec
 }
 
 /// Returns address usage for networks and pools.
@@ -111,10 +122,12 @@ pub async fn usage(
         "" => None,
         service => Some(view.resolve::<Service>(service)?),
     };
+
     let mut network_ids = BTreeSet::new();
     for network in &request.networks {
         network_ids.insert(view.resolve::<Network>(network)?.id.clone());
     }
+
     let mut usage =
         swarm_orchestrator::address_usage(&view, service.map(|s| (s, request.replicas)));
     usage.networks.retain(|n| network_ids.is_empty() || network_ids.contains(&n.network_id));
@@ -127,8 +140,13 @@ pub async fn list(
 ) -> Result<ListNetworksResponse, ApiError> {
     let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
-    let is_match = |n: &&Network| filter.matches(*n, &[n.name()]);
-    Ok(ListNetworksResponse { networks: view.all::<Network>().filter(is_match).cloned().collect() })
+
+    let networks = view
+        .all::<Network>()
+        .filter(|network| filter.matches(*network, &[network.name()]))
+        .cloned()
+        .collect();
+    Ok(ListNetworksResponse { networks })
 }
 
 pub async fn get(
@@ -158,6 +176,7 @@ pub async fn remove(
 pub fn remove_one(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let network = tx.view().resolve::<Network>(reference)?.clone();
     check_not_in_use(tx.view(), &network)?;
+
     // Only one ingress network may exist, so a deferred deletion would block its replacement.
     if network.is_ingress() {
         Ok(tx.remove::<Network>(&network.id)?)
@@ -179,6 +198,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
             ))),
         };
     }
+
     let uses_network = |spec: &ServiceSpec| spec.networks().iter().any(|n| n.target == network.id);
     let service_names =
         in_use::service_names(view.services_using_network(&network.id), view, uses_network);
@@ -189,6 +209,7 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
             service_names.join(", ")
         )));
     }
+
     if let Some((node, attachment)) = in_use::attached_containers(view, &network.id).next() {
         return Err(ApiError::Conflict(format!(
             "network {} is in use by container {} on node {}",
@@ -197,12 +218,16 @@ fn check_not_in_use(view: &View, network: &Network) -> Result<(), ApiError> {
             node.hostname()
         )));
     }
-    let Some(task) = in_use::connected_tasks(view, &network.id).next() else { return Ok(()) };
-    let (name, slot) = (network.name(), task.slot_name());
-    Err(ApiError::Conflict(format!(
-        "network {name} is in use by task {slot}: disconnect it with 'network disconnect \
-         {name} {slot}'"
-    )))
+
+    if let Some(task) = in_use::connected_tasks(view, &network.id).next() {
+        let name = network.name();
+        let slot = task.slot_name();
+        return Err(ApiError::Conflict(format!(
+            "network {name} is in use by task {slot}: disconnect it with 'network disconnect \
+             {name} {slot}'"
+        )));
+    }
+    Ok(())
 }
 
 /// Label by which Docker clients recognize the networks that exist on every node.
@@ -220,6 +245,7 @@ pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
         let message = format!("label {PREDEFINED_LABEL} is reserved for predefined networks");
         return Err(ApiError::Denied(message));
     }
+
     if spec.driver.is_empty() {
         Driver::Overlay.name().clone_into(&mut spec.driver);
     }
@@ -231,6 +257,7 @@ pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
         );
         return Err(ApiError::Invalid(message));
     };
+
     if spec.ingress && spec.ipv6 {
         let message = format!("network {name}: IPv6 is not supported on the ingress network");
         return Err(ApiError::Unsupported(message));
@@ -238,6 +265,7 @@ pub fn validate_spec(mut spec: NetworkSpec) -> Result<NetworkSpec, ApiError> {
     if spec.ingress && spec.attachable {
         return Err(ApiError::Invalid("ingress network cannot be attachable".into()));
     }
+
     match driver {
         Driver::Overlay => check_overlay_options(&name, &spec)?,
         Driver::Bridge | Driver::Macvlan | Driver::Ipvlan => local::check(&name, &spec, driver)?,
@@ -266,18 +294,25 @@ fn check_overlay_options(name: &str, spec: &NetworkSpec) -> Result<(), ApiError>
 }
 
 /// Returns a warning for each option that the overlay driver does not interpret.
-fn ignored_option_warnings(network: &Network) -> impl Iterator<Item = String> {
-    let spec = network.spec.iter().filter(|_| network.driver() == Driver::Overlay);
-    let keys = spec.flat_map(|spec| spec.driver_opts.keys());
-    let ignored =
-        keys.filter(|key| !matches!(key.as_str(), "encrypted" | "mtu" | DOCKER_MTU_OPTION));
-    ignored.map(|key| format!("driver option {key} has no effect"))
+fn ignored_option_warnings(network: &Network) -> Vec<String> {
+    let Some(spec) = &network.spec else { return Vec::new() };
+    if network.driver() != Driver::Overlay {
+        return Vec::new();
+    }
+
+    spec.driver_opts
+        .keys()
+        .filter(|key| !matches!(key.as_str(), "encrypted" | "mtu" | DOCKER_MTU_OPTION))
+        .map(|key| format!("driver option {key} has no effect"))
+        .collect()
 }
 
 /// Validates the MTU. The minimum is 576 bytes for IPv4 and 1,280 bytes for IPv6.
 fn check_mtu(name: &str, spec: &NetworkSpec, value: &str) -> Result<(), ApiError> {
     let min = if spec.ipv6 { 1280 } else { 576 };
-    let max = MAX_PACKET_SIZE - spec.encapsulation().1;
+    let (_, overhead) = spec.encapsulation();
+    let max = MAX_PACKET_SIZE - overhead;
+
     match value.parse::<u32>() {
         Ok(mtu) if (min..=max).contains(&mtu) => Ok(()),
         _ => Err(ApiError::Invalid(format!(
@@ -295,13 +330,19 @@ pub fn configured_mtu(spec: &NetworkSpec) -> Option<u32> {
 fn check_underlay_mtu(view: &View, new: &Network) -> Result<(), ApiError> {
     let spec = new.spec.clone().unwrap_or_default();
     let Some(mtu) = configured_mtu(&spec) else { return Ok(()) };
+
+    let mut max_underlay = 0;
+    for node in view.all::<Node>() {
+        let underlay = node.description.as_ref().map_or(0, |description| description.data_path_mtu);
+        if underlay == 0 {
+            return Ok(());
+        }
+        max_underlay = max_underlay.max(underlay);
+    }
+
     let (encapsulation, overhead) = spec.encapsulation();
-    let underlay_mtus =
-        view.all::<Node>().map(|n| n.description.as_ref().map_or(0, |d| d.data_path_mtu));
-    let underlay_mtus: Vec<u32> = underlay_mtus.collect();
-    let max_underlay = underlay_mtus.iter().max().copied().unwrap_or_default();
     let max_mtu = max_underlay.saturating_sub(overhead);
-    if underlay_mtus.contains(&0) || mtu <= max_mtu {
+    if mtu <= max_mtu {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
@@ -317,12 +358,14 @@ fn check_conflicts(view: &View, new: &Network) -> Result<(), ApiError> {
         let message = format!("network with name {} already exists", new.name());
         return Err(ApiError::AlreadyExists(message));
     }
+
     if new.is_ingress()
         && let Some(other) = view.all::<Network>().find(|n| n.is_ingress())
     {
         let message = format!("ingress network ({}) is already present", other.id);
         return Err(ApiError::Conflict(message));
     }
+
     if new.driver() == Driver::Overlay {
         check_underlay_mtu(view, new)?;
     }

@@ -32,12 +32,13 @@ pub async fn list(
     let roles: BTreeSet<i32> = request.roles.iter().copied().collect();
     let view = context.view().await?;
     let statuses = context.manager_statuses();
-    let is_match = |node: &&Node| {
-        let names = [node.hostname(), node.name()];
-        filter.matches(*node, &names) && (roles.is_empty() || roles.contains(&node.role))
-    };
-    let nodes = view.all::<Node>().filter(is_match).cloned();
-    let nodes = nodes.map(|node| with_manager_status(node, &statuses)).collect();
+
+    let nodes = view
+        .all::<Node>()
+        .filter(|node| filter.matches(*node, &[node.hostname(), node.name()]))
+        .filter(|node| roles.is_empty() || roles.contains(&node.role))
+        .map(|node| with_manager_status(node.clone(), &statuses))
+        .collect();
     Ok(ListNodesResponse { nodes })
 }
 
@@ -60,18 +61,24 @@ fn with_manager_status(mut node: Node, statuses: &Statuses) -> Node {
     node
 }
 
+/// Replaces the node's spec. Fails if a demotion would cost the quorum or the last manager, or if a
+/// promoted node runs an older release.
 pub async fn update(
     context: &ControlContext,
     request: UpdateNodeRequest,
 ) -> Result<UpdateNodeResponse, ApiError> {
     let spec =
         request.spec.ok_or_else(|| ApiError::Invalid("node spec must be provided".into()))?;
+
+    // Wait for the read barrier before reading the Raft membership.
     context.view().await?;
     let members = context.managers.members();
+
     let node: Node = context
         .update_object(&request.node_id, |tx| {
             let mut node = tx.view().resolve::<Node>(&request.node_id)?.clone();
             let id = node.id.clone();
+
             let was_manager =
                 node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager;
             if was_manager && spec.desired_role() == NodeRole::Worker {
@@ -81,12 +88,14 @@ pub async fn update(
             if !was_manager && spec.desired_role() == NodeRole::Manager {
                 check_promotable(&node)?;
             }
+
             node.spec = Some(spec.clone());
             context.set_expected_version(tx.view(), &mut node, request.version);
             tx.update(node)?;
             Ok(id)
         })
         .await?;
+
     let node = with_manager_status(node, &context.manager_statuses());
     Ok(UpdateNodeResponse { node: Some(node) })
 }
@@ -106,8 +115,7 @@ fn check_promotable(node: &Node) -> Result<(), ApiError> {
 
 /// Rejects demotion of the last manager. Uses desired roles so that concurrent demotions cannot remove the last two managers.
 fn check_not_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
-    let is_other_manager = |node: &Node| node.id != id && node.desired_role() == NodeRole::Manager;
-    if view.all::<Node>().any(is_other_manager) {
+    if view.all::<Node>().any(|node| node.id != id && node.desired_role() == NodeRole::Manager) {
         Ok(())
     } else {
         Err(ApiError::Conflict(
@@ -116,13 +124,18 @@ fn check_not_last_manager(view: &View, id: &str) -> Result<(), ApiError> {
     }
 }
 
+/// Removes a worker, revokes its certificate and orphans its tasks. Unless the request is forced,
+/// the node must not be ready or have the current copy of a volume.
 pub async fn remove(
     context: &ControlContext,
     request: RemoveNodeRequest,
 ) -> Result<RemoveNodeResponse, ApiError> {
     let now = context.clock.now();
+
+    // Wait for the read barrier before reading the Raft membership.
     context.view().await?;
     let members = context.managers.members();
+
     context
         .write_idempotent(|tx| {
             let node = resolve_for_removal(tx.view(), &request.node)?.clone();
@@ -130,6 +143,7 @@ pub async fn remove(
             if !request.force {
                 check_has_no_volumes(tx.view(), &node)?;
             }
+
             revoke_certificate(tx, &node, now)?;
             orphan_tasks(tx, &node.id, now)?;
             tx.remove::<Node>(&node.id)?;
@@ -145,6 +159,7 @@ fn resolve_for_removal<'v>(view: &'v View, reference: &str) -> Result<&'v Node, 
     if node.id == reference {
         return Ok(node);
     }
+
     let mut down = view.all::<Node>().filter(|n| n.hostname() == reference && n.is_down());
     match (down.next(), down.next()) {
         (Some(only), None) => Ok(only),
@@ -178,6 +193,7 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
             ),
         }));
     }
+
     if node.is_ready() && !force {
         Err(ApiError::Conflict(format!(
             "node {} is not down and can't be removed; stop it first, or use --force",
@@ -190,9 +206,11 @@ fn check_removable(node: &Node, members: &[MemberState], force: bool) -> Result<
 
 /// Rejects the removal of a node with the current copy of a volume, because a removed node cannot return with its data.
 fn check_has_no_volumes(view: &View, node: &Node) -> Result<(), ApiError> {
-    let is_stored = |v: &&Volume| v.node_id == node.id && v.condition() != VolumeCondition::Missing;
-    let mut volumes = view.all::<Volume>().filter(is_stored);
+    let mut volumes = view.all::<Volume>().filter(|volume| {
+        volume.node_id == node.id && volume.condition() != VolumeCondition::Missing
+    });
     let Some(first) = volumes.next() else { return Ok(()) };
+
     let more = match volumes.count() {
         0 => String::new(),
         count => format!(" and {count} more"),
@@ -214,11 +232,17 @@ fn revoke_certificate(
     let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(()) };
     let expiry = cluster.spec.as_ref().and_then(|s| s.node_cert_expiry.as_ref());
     let until = timestamp(now + to_std_or(expiry, DEFAULT_CERT_VALIDITY) + REVOCATION_MARGIN);
+
     let now = to_nanos(&timestamp(now));
-    let is_active = |r: &RemovedNode| r.revoked_until.as_ref().is_none_or(|t| to_nanos(t) > now);
-    cluster.removed_nodes.retain(is_active);
-    let (node_id, hostname) = (node.id.clone(), node.hostname().to_owned());
-    cluster.removed_nodes.push(RemovedNode { node_id, revoked_until: Some(until), hostname });
+    cluster
+        .removed_nodes
+        .retain(|removed| removed.revoked_until.as_ref().is_none_or(|end| to_nanos(end) > now));
+
+    cluster.removed_nodes.push(RemovedNode {
+        node_id: node.id.clone(),
+        revoked_until: Some(until),
+        hostname: node.hostname().to_owned(),
+    });
     Ok(tx.update(cluster)?)
 }
 
@@ -234,6 +258,7 @@ fn orphan_tasks(
         if !budget.try_reserve(task.encoded_len()) {
             return Ok(());
         }
+
         let status = task.status.get_or_insert_default();
         status.set_state(TaskState::Orphaned);
         status.timestamp = Some(timestamp(now));

@@ -54,19 +54,25 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
         let account = swarm_budget::current();
         let reservation = swarm_budget::reserve(CONNECTION_BYTES)?;
+
+        // The first chunk names the target node.
         let mut inbound = request.into_inner();
         let first = inbound.message().await?.unwrap_or_default();
         let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
-        let node = self.store.view().resolve::<Node>(&first.node).cloned();
-        let node = node.map_err(ApiError::from)?;
+        let node =
+            self.store.view().resolve::<Node>(&first.node).cloned().map_err(ApiError::from)?;
         let hostname = node.hostname().to_owned();
         if !node.is_ready() {
             return Err(ApiError::Conflict(format!("node {hostname} is down")).into());
         }
+
         tracing::debug!(node = node.id, ?caller, "proxying connection to node engine");
         let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
-        let channel = self.credentials.peer_channel(addr, &node.id);
-        let channel = channel.map_err(|error| ApiError::Internal(error.to_string()))?;
+        let channel = self
+            .credentials
+            .peer_channel(addr, &node.id)
+            .map_err(|error| ApiError::Internal(error.to_string()))?;
+
         let first = EngineChunk { data: first.data, ..EngineChunk::default() };
         let remaining = inbound.filter_map(|message| match message {
             Ok(message) => Either::Left(future::ready(Some(message))),
@@ -75,6 +81,8 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             Err(_) => Either::Right(future::pending()),
         });
         let mut outbound = Request::new(stream::iter([first]).chain(remaining));
+
+        // The node authorizes and charges the original caller instead of this manager.
         if let Some(client) = client {
             Impersonation { client_id: client.id, source_addr }.apply(&mut outbound)?;
         }
@@ -83,18 +91,17 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
             account.caller().write_header(&mut headers);
             *outbound.metadata_mut() = MetadataMap::from_headers(headers);
         }
+
         let response =
             NodeEngineClient::new(channel).connect_engine(outbound).await.map_err(|status| {
-                map_node_error(status, |reason| {
-                    format!("node {hostname} is not responding: {reason}")
-                })
+                map_node_error(status, format_args!("node {hostname} is not responding"))
             })?;
-        let chunks = response.into_inner().map(move |chunks| {
+
+        let chunks = response.into_inner().map(move |chunk| {
+            // The stream owns the reservation, so the memory stays charged until it is dropped.
             let _reservation = &reservation;
-            chunks.map_err(|status| {
-                map_node_error(status, |reason| {
-                    format!("lost connection to node {hostname}: {reason}")
-                })
+            chunk.map_err(|status| {
+                map_node_error(status, format_args!("lost connection to node {hostname}"))
             })
         });
         Ok(Response::new(Box::pin(chunks)))
@@ -108,6 +115,7 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
         if !container_only {
             let _ = timeout(READ_BARRIER_TIMEOUT, self.managers.read_barrier()).await;
         }
+
         let view = self.store.view();
         let task = if container_only {
             resolve_container(&view, &reference)?
@@ -119,21 +127,24 @@ impl engine_proxy_server::EngineProxy for EngineProxyService {
 }
 
 /// Passes errors from the node through unchanged. Maps transport errors to a code that clients do not retry.
-fn map_node_error(status: Status, describe: impl FnOnce(String) -> String) -> Status {
+fn map_node_error(status: Status, context: std::fmt::Arguments<'_>) -> Status {
+    // Only a status that the local transport created has a source.
     match std::error::Error::source(&status) {
-        Some(_) => ApiError::Conflict(describe(status_cause(&status))).into(),
+        Some(_) => ApiError::Conflict(format!("{context}: {}", status_cause(&status))).into(),
         None => status,
     }
 }
 
 /// Finds a task by its container name or ID.
 fn resolve_container<'v>(view: &'v View, reference: &str) -> Result<&'v Task, ApiError> {
-    let by_name = find::by_container_name(view, reference);
-    let task = match by_name.filter(|task| task.full_name() == reference) {
-        Some(task) => Some(task),
-        None => by_container_id(view, reference)?,
-    };
-    task.ok_or_else(|| ApiError::NotFound(format!("no such container: {reference}")))
+    if let Some(task) = find::by_container_name(view, reference)
+        && task.full_name() == reference
+    {
+        return Ok(task);
+    }
+
+    by_container_id(view, reference)?
+        .ok_or_else(|| ApiError::NotFound(format!("no such container: {reference}")))
 }
 
 /// Resolves a task name or ID, a container name or ID, or a service with a single task.
@@ -169,11 +180,12 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
     if id.len() < MIN_ID_PREFIX_LEN {
         return Ok(None);
     }
-    let has_id = |task: &&Task| {
+
+    let mut tasks = view.all::<Task>().filter(|task| {
         let container = task.status.as_ref().and_then(|status| status.container.as_ref());
         container.is_some_and(|container| container.container_id.starts_with(id))
-    };
-    let mut tasks = view.all::<Task>().filter(has_id);
+    });
+
     match (tasks.next(), tasks.next()) {
         (Some(first), Some(second)) => Err(ApiError::Invalid(format!(
             "container ID {id} is ambiguous: use a container name, such as {} or {}",
@@ -187,24 +199,30 @@ fn by_container_id<'v>(view: &'v View, id: &str) -> Result<Option<&'v Task>, Api
 /// Returns the service's only running task, or its latest task if none is running. Fails if several are running or the
 /// service has no tasks.
 fn single_task<'v>(view: &'v View, service: &Service) -> Result<&'v Task, ApiError> {
-    let tasks = || view.tasks_by_service(&service.id);
-    let mut running: Vec<&Task> =
-        tasks().filter(|task| task.should_run() && task.state() == TaskState::Running).collect();
+    let mut running: Vec<&Task> = view
+        .tasks_by_service(&service.id)
+        .filter(|task| task.should_run() && task.state() == TaskState::Running)
+        .collect();
     running.sort_by_key(|task| (task.slot, task.node_id.clone()));
+
     match running.as_slice() {
         &[task] => Ok(task),
         [] => {
-            let newest = tasks().max_by_key(|task| (task.should_run(), task.created_index()));
+            let newest = view
+                .tasks_by_service(&service.id)
+                .max_by_key(|task| (task.should_run(), task.created_index()));
             newest.ok_or_else(|| {
                 ApiError::Conflict(format!("service {} has no tasks", service.name()))
             })
         }
         several => {
-            let describe = |task: &&Task| {
-                format!("{} on {}", task.slot_name(), find::hostname(view, &task.node_id))
-            };
-            let entries: Vec<String> =
-                several.iter().take(MAX_LISTED_TASKS).map(describe).collect();
+            let entries: Vec<String> = several
+                .iter()
+                .take(MAX_LISTED_TASKS)
+                .map(|task| {
+                    format!("{} on {}", task.slot_name(), find::hostname(view, &task.node_id))
+                })
+                .collect();
             let more = if several.len() > MAX_LISTED_TASKS { ", …" } else { "" };
             Err(ApiError::Invalid(format!(
                 "service {} has {} tasks, specify one of: {}{more}",
@@ -223,6 +241,7 @@ fn no_container_message(view: &View, task: &Task) -> String {
     let reason = if status.err.is_empty() { status.message } else { status.err };
     let reason =
         if reason.is_empty() || reason == state { String::new() } else { format!(" ({reason})") };
+
     let location = match task.node_id.as_str() {
         "" => String::new(),
         node => format!(" on {}", find::hostname(view, node)),

@@ -65,19 +65,22 @@ impl NodeVolumesService {
         node_id: &str,
         request: &ReportVolumesRequest,
     ) -> Result<(), ApiError> {
-        check_count(
-            "volumes",
-            request.inventory.as_ref().map_or(0, |i| i.volumes.len()),
-            MAX_ENTRIES,
-        )?;
+        let volume_count =
+            request.inventory.as_ref().map_or(0, |inventory| inventory.volumes.len());
+        check_count("volumes", volume_count, MAX_ENTRIES)?;
         check_count("copies", request.copies.len(), MAX_ENTRIES)?;
         check_count("operations", request.operations.len(), MAX_ENTRIES)?;
+
         // The transaction may run more than once, but counts as one write.
         let mut permit = None;
         let mut acquire = || *permit.get_or_insert_with(|| self.try_acquire(node_id));
         let now = self.clock.now_nanos();
-        let apply = |tx: &mut Transaction| apply_report(tx, node_id, request, now, &mut acquire);
-        match self.store.transact(now, apply).await? {
+        let outcome = self
+            .store
+            .transact(now, |tx| apply_report(tx, node_id, request, now, &mut acquire))
+            .await?;
+
+        match outcome {
             Outcome::Complete => Ok(()),
             Outcome::Partial => Err(ApiError::RateLimited(format!(
                 "node {node_id} reported too many volume changes: try again later"
@@ -86,7 +89,9 @@ impl NodeVolumesService {
     }
 
     fn try_acquire(&self, node_id: &str) -> bool {
-        let (now, mut limiters) = (self.clock.now(), self.limiters.lock());
+        let now = self.clock.now();
+        let mut limiters = self.limiters.lock();
+
         // Prune only when the map would have to grow, which keeps the amortized cost constant.
         if limiters.len() == limiters.capacity() {
             limiters.retain(|_, limiter| !limiter.is_idle(now));
@@ -105,6 +110,7 @@ impl NodeVolumesService {
                 volume.name()
             ))),
         };
+
         // The node deletes data after a successful response, so the absence of the volume must not be a stale read.
         self.managers.read_barrier().await?;
         self.store.transact(now, release).await
@@ -136,15 +142,17 @@ impl node_volumes_server::NodeVolumes for NodeVolumesService {
         check_count("volumes", request.volumes.len(), MAX_ENTRIES)?;
         check_count("images", request.images.len(), MAX_ENTRIES)?;
         self.managers.read_barrier().await.map_err(ApiError::Store)?;
+
         // The semaphore is never closed. The thread holds the permit, because it continues if the request is canceled.
         let permit = self.searches.clone().acquire_owned().await.ok();
+
         let view = self.store.view();
-        let search = move || {
+        // Expanding templates for every name would block the runtime.
+        let search = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             references::find(&view, request)
-        };
-        // Expanding templates for every name would block the runtime.
-        let response = tokio::task::spawn_blocking(search).await;
-        response.map(Response::new).map_err(|error| Status::internal(error.to_string()))
+        });
+        let response = search.await.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(response))
     }
 }

@@ -21,18 +21,17 @@ pub mod update;
 mod usage;
 mod volume;
 
-use ownership::{Stacks, stack_name};
+use ownership::{Stacks, enters_stack, stack_name};
 use volume::ProtectedVolumes;
 
 /// Rejects a transaction that `client` is not allowed to commit. `client` is `None` for the local root user.
 pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
     if let Some(client) = restricted_client(client) {
-        let (stacks, protected_volumes) = (OnceCell::new(), OnceCell::new());
-        OperatorAuthorizer { client, view: tx.view(), stacks, protected_volumes }
-            .check_writes(tx)?;
+        OperatorAuthorizer::new(client, tx.view()).check_writes(tx)?;
         route_limits::check(client, tx)?;
         quota::check(tx)?;
     }
+
     // These checks also protect admins from names that an operator claimed earlier.
     ownership::check_new_stacks(tx)?;
     dns_scope::check_conflicts(tx)
@@ -40,22 +39,26 @@ pub fn check(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiErro
 
 /// Denies access to an object that `client` may not change. Used where a response would reveal the object's data.
 pub fn check_readable<T: Stored>(client: Option<&ApiClient>, object: &T) -> Result<(), ApiError> {
-    restricted_client(client).map_or(Ok(()), |client| check_access(client, object))
+    match restricted_client(client) {
+        Some(client) => check_access(client, object),
+        None => Ok(()),
+    }
 }
 
 /// Denies a request on a stack that `client` may not change, even if the request would write nothing.
 pub fn check_stack(client: Option<&ApiClient>, stack: &str) -> Result<(), ApiError> {
-    match client.filter(|client| !client.may_change(stack)) {
-        Some(client) => Err(out_of_scope(client, &format!("stack {stack} is out of scope"))),
-        None => Ok(()),
+    if let Some(client) = client
+        && !client.may_change(stack)
+    {
+        return Err(out_of_scope(client, &format!("stack {stack} is out of scope")));
     }
+    Ok(())
 }
 
 /// Denies a request on the volume `name` or its backups, unless `client` could mount the volume.
 pub fn check_volume(client: Option<&ApiClient>, view: &View, name: &str) -> Result<(), ApiError> {
     let Some(client) = restricted_client(client) else { return Ok(()) };
-    let (stacks, protected_volumes) = (OnceCell::new(), OnceCell::new());
-    OperatorAuthorizer { client, view, stacks, protected_volumes }.check_volume_access(name)
+    OperatorAuthorizer::new(client, view).check_volume_access(name)
 }
 
 /// Returns the client unless it is an admin.
@@ -64,10 +67,13 @@ pub fn restricted_client(client: Option<&ApiClient>) -> Option<&ApiClient> {
 }
 
 fn check_access<T: Stored>(client: &ApiClient, object: &T) -> Result<(), ApiError> {
-    let (noun, name, stack) = (T::NOUN, object.name(), stack_name(object));
+    let noun = T::NOUN;
+    let name = object.name();
     if stack::is_system(object.labels()) {
         return Err(admin_only(client, &format!("{noun} {name} is a system object")));
     }
+
+    let stack = stack_name(object);
     if client.may_change(stack) {
         return Ok(());
     }
@@ -110,6 +116,10 @@ struct OperatorAuthorizer<'a> {
 }
 
 impl<'a> OperatorAuthorizer<'a> {
+    fn new(client: &'a ApiClient, view: &'a View) -> Self {
+        Self { client, view, stacks: OnceCell::new(), protected_volumes: OnceCell::new() }
+    }
+
     fn stacks(&self) -> &Stacks<'a> {
         self.stacks.get_or_init(|| Stacks::from_view(self.view))
     }
@@ -120,34 +130,46 @@ impl<'a> OperatorAuthorizer<'a> {
                 continue;
             }
             self.check_ownership(before, after)?;
-            after.map_or(Ok(()), |after| self.check_service(before, after))?;
-            after.map_or(Ok(()), |after| self.check_routes(before, after))?;
-        }
-        for (before, after) in tx.changes::<Network>() {
-            // Allocating addresses in a network does not change its spec.
-            let state = |network: &Network| (network.spec.clone(), network.pending_delete);
-            if before.map(state) != after.map(state) {
-                self.check_network(before, after)?;
+            if let Some(after) = after {
+                self.check_service(before, after)?;
+                self.check_routes(before, after)?;
             }
         }
+
+        for (before, after) in tx.changes::<Network>() {
+            // Deploying a service allocates addresses in its networks, which may be shared with
+            // other stacks. That write does not count as a change of the network.
+            if let (Some(before), Some(after)) = (before, after)
+                && before.spec == after.spec
+                && before.pending_delete == after.pending_delete
+            {
+                continue;
+            }
+            self.check_network(before, after)?;
+        }
+
         for (before, after) in tx.changes::<Secret>() {
-            self.check_object(before, after, |s| {
-                grant::restricted_secret_setting(s.spec.as_ref()?)
+            self.check_object(before, after, |secret| {
+                grant::restricted_secret_setting(secret.spec.as_ref()?)
             })?;
         }
+
         for (before, after) in tx.changes::<Config>() {
-            self.check_object(before, after, |c| {
-                grant::restricted_config_setting(c.spec.as_ref()?)
+            self.check_object(before, after, |config| {
+                grant::restricted_config_setting(config.spec.as_ref()?)
             })?;
         }
+
         for (before, after) in tx.changes::<Stack>() {
-            before
-                .into_iter()
-                .chain(after)
-                .try_for_each(|stack| check_access(self.client, stack))?;
+            for stack in before.into_iter().chain(after) {
+                check_access(self.client, stack)?;
+            }
         }
+
         for (before, after) in tx.changes::<Task>() {
-            after.map_or(Ok(()), |after| self.check_task(before, after))?;
+            if let Some(after) = after {
+                self.check_task(before, after)?;
+            }
         }
         Ok(())
     }
@@ -171,13 +193,14 @@ impl<'a> OperatorAuthorizer<'a> {
         restricted_setting: fn(&T) -> Option<String>,
     ) -> Result<(), ApiError> {
         self.check_ownership(before, after)?;
-        before.into_iter().chain(after).try_for_each(|object| match restricted_setting(object) {
-            None => Ok(()),
-            Some(setting) => Err(admin_only(
-                self.client,
-                &format!("{} {} has {setting}", T::NOUN, object.name()),
-            )),
-        })
+
+        for object in before.into_iter().chain(after) {
+            if let Some(setting) = restricted_setting(object) {
+                let reason = format!("{} {} has {setting}", T::NOUN, object.name());
+                return Err(admin_only(self.client, &reason));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the object is in one of the operator's stacks before and after the write. If the object enters a
@@ -187,10 +210,15 @@ impl<'a> OperatorAuthorizer<'a> {
         before: Option<&T>,
         after: Option<&T>,
     ) -> Result<(), ApiError> {
-        before.into_iter().chain(after).try_for_each(|object| check_access(self.client, object))?;
-        match after.filter(|after| before.map(stack_name) != Some(stack_name(*after))) {
-            Some(object) => self.stacks().check_name(self.view, object),
-            None => Ok(()),
+        for object in before.into_iter().chain(after) {
+            check_access(self.client, object)?;
         }
+
+        if let Some(after) = after
+            && enters_stack(before, after)
+        {
+            self.stacks().check_name(self.view, after)?;
+        }
+        Ok(())
     }
 }

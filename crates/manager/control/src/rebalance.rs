@@ -12,6 +12,7 @@ const MAX_MOVES: u64 = 100;
 /// Minimum difference in task count between nodes that justifies a move.
 const MIN_IMBALANCE: usize = 2;
 
+/// Plans moves of tasks to less loaded nodes, and starts them unless the request is a dry run.
 pub async fn rebalance(
     context: &ControlContext,
     request: RebalanceRequest,
@@ -22,14 +23,19 @@ pub async fn rebalance(
             "invalid number of moves {max_moves}: expected 1 to {MAX_MOVES}"
         )));
     }
-    let (view, now) = (context.view().await?, context.clock.now_nanos());
+
+    let view = context.view().await?;
+    let now = context.clock.now_nanos();
     let limits = RebalanceLimits {
         max_moves: usize::try_from(max_moves).unwrap_or(usize::MAX),
         min_task_difference: MIN_IMBALANCE,
     };
+
     // Comparing all services on all nodes would block the runtime.
-    let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, limits)).await;
-    let moves = moves.map_err(|e| ApiError::Internal(format!("failed to plan task moves: {e}")))?;
+    let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, limits))
+        .await
+        .map_err(|error| ApiError::Internal(format!("failed to plan task moves: {error}")))?;
+
     if !request.dry_run && !moves.is_empty() {
         context.write_idempotent(|tx| Ok(relocate(tx, &moves)?)).await?;
     }

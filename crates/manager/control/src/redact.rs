@@ -18,6 +18,9 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
     if !is_restricted(client) {
         return;
     }
+
+    // `redact!(f: Type.field)` applies `f` to each element of the optional or repeated field if the
+    // response is a `Type`.
     macro_rules! redact {
         ($redact:ident: $($response:ident.$field:ident),*) => {
             $(if let Some(response) = response.downcast_mut::<$response>() {
@@ -25,6 +28,7 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
             })*
         };
     }
+
     redact!(redact_service: CreateServiceResponse.service, GetServiceResponse.service);
     redact!(redact_service: UpdateServiceResponse.service, ExplainPlacementResponse.service);
     redact!(redact_service: ListServicesResponse.services, BatchUpdateServicesResponse.services);
@@ -36,15 +40,28 @@ pub fn response(response: &mut dyn Any, client: Option<&ApiClient>) {
 }
 
 fn redact_summary(summary: &mut VolumeSummary) {
-    summary.volume.iter_mut().for_each(redact_volume);
+    if let Some(volume) = &mut summary.volume {
+        redact_volume(volume);
+    }
 }
 
 /// Hides the pre-backup commands, which may contain passwords like the command of an `exec`.
 fn redact_volume(volume: &mut Volume) {
-    let label = volume.annotations.as_mut().and_then(|a| a.labels.get_mut(BEFORE_LABEL));
-    let operations = volume.operation.iter_mut().chain(&mut volume.history);
-    let commands = operations.map(|operation| &mut operation.before).chain(label);
-    commands.filter(|command| !command.is_empty()).for_each(|command| REDACTED.clone_into(command));
+    for operation in volume.operation.iter_mut().chain(&mut volume.history) {
+        redact_command(&mut operation.before);
+    }
+
+    if let Some(annotations) = &mut volume.annotations
+        && let Some(command) = annotations.labels.get_mut(BEFORE_LABEL)
+    {
+        redact_command(command);
+    }
+}
+
+fn redact_command(command: &mut String) {
+    if !command.is_empty() {
+        REDACTED.clone_into(command);
+    }
 }
 
 /// Removes the secret's data.
@@ -87,15 +104,20 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
             root.join_tokens = None;
             root.temporary_tokens.clear();
         }
+
         if let Some(rotation) = &mut root.rotation {
             rotation.key_pem.clear();
         }
     }
+
     let cache_auths = cluster.registry_caches.iter_mut().flat_map(|cache| &mut cache.auth);
     for auth in cluster.registry.iter_mut().flat_map(|r| &mut r.auth).chain(cache_auths) {
         auth.password.clear();
     }
-    cluster.spec.iter_mut().for_each(log_driver::credentials::redact_cluster);
+
+    if let Some(spec) = &mut cluster.spec {
+        log_driver::credentials::redact_cluster(spec);
+    }
     cluster.keys = None;
     cluster
 }
@@ -103,9 +125,12 @@ pub fn cluster(mut cluster: Cluster, client: Option<&ApiClient>) -> Cluster {
 /// Returns the follow state of `stack`. The values of its variables are hidden unless `client` may change the stack.
 pub fn follow(stack: &Stack, client: Option<&ApiClient>) -> Option<StackFollow> {
     let mut follow = stack.follow.clone()?;
-    if client.is_some_and(|client| !client.may_change(stack.name())) {
-        let values = follow.spec.iter_mut().flat_map(|spec| spec.env.values_mut());
-        values.for_each(|value| REDACTED.clone_into(value));
+    if client.is_some_and(|client| !client.may_change(stack.name()))
+        && let Some(spec) = &mut follow.spec
+    {
+        for value in spec.env.values_mut() {
+            REDACTED.clone_into(value);
+        }
     }
     Some(follow)
 }
@@ -122,12 +147,16 @@ pub fn object(object: &Object, client: Option<&ApiClient>) -> Object {
         }
         return service.into_object();
     }
-    if let Some(typed) = Task::from_object(object).filter(|_| is_restricted(client)) {
+    if is_restricted(client)
+        && let Some(typed) = Task::from_object(object)
+    {
         let mut task = typed.clone();
         redact_task(&mut task);
         return task.into_object();
     }
-    if let Some(typed) = Volume::from_object(object).filter(|_| is_restricted(client)) {
+    if is_restricted(client)
+        && let Some(typed) = Volume::from_object(object)
+    {
         let mut volume = typed.clone();
         redact_volume(&mut volume);
         return volume.into_object();

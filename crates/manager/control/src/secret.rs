@@ -19,8 +19,9 @@ pub async fn create(
         let stack = stack::namespace(spec.annotations.as_ref()).to_owned();
         sops::decrypt(context, &stack, vec![(spec, "")]).await?;
     }
-    let build = |id| Secret { id, spec, ..Secret::default() };
-    let secret = secret_config::create(context, build).await?;
+
+    let secret =
+        secret_config::create(context, |id| Secret { id, spec, ..Secret::default() }).await?;
     Ok(CreateSecretResponse { secret: Some(redact::secret(secret)) })
 }
 
@@ -30,8 +31,13 @@ pub async fn list(
 ) -> Result<ListSecretsResponse, ApiError> {
     let filter = filter::compile(request.filters.as_ref())?;
     let view = context.view().await?;
-    let is_match = |s: &&Secret| filter.matches(*s, &[s.name()]);
-    let secrets = view.all::<Secret>().filter(is_match).cloned().map(redact::secret).collect();
+
+    let secrets = view
+        .all::<Secret>()
+        .filter(|secret| filter.matches(*secret, &[secret.name()]))
+        .cloned()
+        .map(redact::secret)
+        .collect();
     Ok(ListSecretsResponse { secrets })
 }
 
@@ -48,8 +54,7 @@ pub async fn update(
     context: &ControlContext,
     request: UpdateSecretRequest,
 ) -> Result<UpdateSecretResponse, ApiError> {
-    let spec = request.spec;
-    let desired = spec.map(|spec| Secret { spec: Some(spec), ..Secret::default() });
+    let desired = request.spec.map(|spec| Secret { spec: Some(spec), ..Secret::default() });
     let secret =
         secret_config::update(context, &request.secret_id, request.version, desired).await?;
     Ok(UpdateSecretResponse { secret: Some(redact::secret(secret)) })
@@ -62,6 +67,7 @@ pub async fn update_data(
     let UpdateSecretDataRequest { secret, data, sops: source } = request;
     let view = context.view().await?;
     let stack = stack_name(crate::stack::current_version::<Secret>(&view, &secret)?);
+
     let mut spec = SecretSpec { data, sops: source, ..SecretSpec::default() };
     sops::decrypt(context, stack, vec![(&mut spec, "")]).await?;
     crate::stack::update_data::<Secret>(context, &secret, stack, &spec.data).await

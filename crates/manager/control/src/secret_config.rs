@@ -3,7 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::route::effective_routes;
-use swarm_api::{Annotations, Config, Secret, Service, ServiceSpec, Version, limits, name};
+use swarm_api::{Annotations, Config, HttpRoute, Secret, Service, Version, limits, name};
 use swarm_raft_store::{Transaction, View};
 use swarm_template as template;
 
@@ -28,6 +28,8 @@ pub trait SecretOrConfig: Updatable {
     fn services_using(view: &View, id: &str) -> Vec<String>;
 }
 
+/// Implements [`SecretOrConfig`]. `$users` is the view's index of the services that mount the
+/// object, `$refs` is the container's list of such mounts, and `$id` is the ID field of an entry.
 macro_rules! secret_or_config {
     ($type:ident, $limit:expr, $users:ident, $refs:ident, $id:ident) => {
         impl SecretOrConfig for $type {
@@ -37,16 +39,20 @@ macro_rules! secret_or_config {
                 let spec = self.spec.as_ref()?;
                 Some((spec.annotations.as_ref()?, &spec.data))
             }
+
             fn template_driver(&self) -> &str {
                 self.spec.as_ref().map_or("", |spec| &spec.template_driver)
             }
+
             fn version_of(&self) -> &str {
                 &self.version_of
             }
+
             fn with_labels_from(&self, desired: &Self) -> Result<Self, Vec<&'static str>> {
-                let (mut new, mut desired) =
-                    (self.clone(), desired.spec.clone().unwrap_or_default());
+                let mut new = self.clone();
                 let spec = new.spec.get_or_insert_default();
+                let mut desired = desired.spec.clone().unwrap_or_default();
+
                 // Label-only updates may omit the data, because responses can have it redacted.
                 if desired.data.is_empty() {
                     desired.data.clone_from(&spec.data);
@@ -54,34 +60,39 @@ macro_rules! secret_or_config {
                         desired.template_driver.clone_from(&spec.template_driver);
                     }
                 }
-                let (current, requested) = (
-                    spec.annotations.get_or_insert_default(),
-                    desired.annotations.get_or_insert_default(),
-                );
+
+                let current = spec.annotations.get_or_insert_default();
+                let requested = desired.annotations.get_or_insert_default();
                 current.labels.clone_from(&requested.labels);
-                let differences = [
-                    ("name", current.name != requested.name),
-                    ("data", spec.data != desired.data),
-                    ("template driver", spec.template_driver != desired.template_driver),
-                ];
-                if *spec == desired {
-                    return Ok(new);
+
+                let mut differences = Vec::new();
+                if current.name != requested.name {
+                    differences.push("name");
                 }
-                Err(differences
-                    .into_iter()
-                    .filter_map(|(field, differs)| differs.then_some(field))
-                    .collect())
+                if spec.data != desired.data {
+                    differences.push("data");
+                }
+                if spec.template_driver != desired.template_driver {
+                    differences.push("template driver");
+                }
+                if *spec == desired { Ok(new) } else { Err(differences) }
             }
+
             fn services_using(view: &View, id: &str) -> Vec<String> {
-                let uses_object = |spec: &ServiceSpec| {
-                    spec.container().is_some_and(|c| c.$refs.iter().any(|r| r.$id == id))
-                        || in_use::route_secrets(view, &spec.routes).any(|other| other == id)
-                };
-                let routed = view.all::<Service>().filter(|service| {
-                    in_use::route_secrets(view, effective_routes(service)).any(|other| other == id)
-                        && !view.$users(id).any(|user| user.id == service.id)
-                });
-                in_use::service_names(view.$users(id).chain(routed), view, uses_object)
+                // The index covers mounts, but not the secrets that routes refer to.
+                let mut users: Vec<&Service> = view.$users(id).collect();
+                for service in view.all::<Service>() {
+                    if routes_use_secret(view, effective_routes(service), id)
+                        && !users.iter().any(|user| user.id == service.id)
+                    {
+                        users.push(service);
+                    }
+                }
+
+                in_use::service_names(users.into_iter(), view, |spec| {
+                    let mut mounts = spec.container().into_iter().flat_map(|c| &c.$refs);
+                    mounts.any(|mount| mount.$id == id) || routes_use_secret(view, &spec.routes, id)
+                })
             }
         }
     };
@@ -89,6 +100,10 @@ macro_rules! secret_or_config {
 
 secret_or_config!(Secret, limits::SECRET_SIZE_LIMIT, services_using_secret, secrets, secret_id);
 secret_or_config!(Config, limits::CONFIG_SIZE_LIMIT, services_using_config, configs, config_id);
+
+fn routes_use_secret(view: &View, routes: &[HttpRoute], id: &str) -> bool {
+    in_use::route_secrets(view, routes).any(|secret_id| secret_id == id)
+}
 
 /// Validates and stores the object that `build` creates for a new ID.
 pub async fn create<T: SecretOrConfig>(
@@ -109,10 +124,12 @@ pub fn create_one<T: SecretOrConfig>(tx: &mut Transaction, new: T) -> Result<(),
 
 /// Validates the name and data of a new object.
 pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
-    let missing = || ApiError::Invalid(format!("{} name must be provided", T::NOUN));
-    let (annotations, data) = new.annotations_and_data().ok_or_else(missing)?;
+    let Some((annotations, data)) = new.annotations_and_data() else {
+        return Err(ApiError::Invalid(format!("{} name must be provided", T::NOUN)));
+    };
     name::validate_secret_or_config(&annotations.name)
         .map_err(|e| ApiError::Invalid(e.to_string()))?;
+
     if data.is_empty() || data.len() >= T::MAX_DATA_BYTES {
         return Err(ApiError::Invalid(format!(
             "{noun} data must be larger than 0 and less than {limit} bytes: {noun} {name} has \
@@ -123,17 +140,16 @@ pub fn validate<T: SecretOrConfig>(new: &T) -> Result<(), ApiError> {
             have = data.len()
         )));
     }
-    let invalid =
-        |message| ApiError::Invalid(format!("{} {}: {message}", T::NOUN, annotations.name));
-    match new.template_driver() {
-        "" => Ok(()),
-        template::DRIVER => {
-            template::check_data(data).map_err(|e| invalid(format!("invalid template: {e}")))
-        }
-        other => {
-            Err(invalid(format!("unknown template driver {other}: expected {}", template::DRIVER)))
-        }
-    }
+
+    let problem = match new.template_driver() {
+        "" => return Ok(()),
+        template::DRIVER => match template::check_data(data) {
+            Ok(()) => return Ok(()),
+            Err(error) => format!("invalid template: {error}"),
+        },
+        other => format!("unknown template driver {other}: expected {}", template::DRIVER),
+    };
+    Err(ApiError::Invalid(format!("{} {}: {problem}", T::NOUN, annotations.name)))
 }
 
 /// Replaces the labels. All other fields are immutable.
@@ -143,17 +159,21 @@ pub async fn update<T: SecretOrConfig>(
     version: Option<Version>,
     desired: Option<T>,
 ) -> Result<T, ApiError> {
-    let missing = || ApiError::Invalid(format!("{} {id}: spec must be provided", T::NOUN));
-    let desired = desired.ok_or_else(missing)?;
+    let Some(desired) = desired else {
+        return Err(ApiError::Invalid(format!("{} {id}: spec must be provided", T::NOUN)));
+    };
+
     context
         .update_object(id, |tx| {
             let stored = tx.view().resolve::<T>(id)?;
             // Comparing the data would let an unauthorized caller guess its content.
             operator::check_readable(context.client.as_ref(), stored)?;
-            // Docker's clients compare the whole message.
+
+            // Docker's clients compare the whole message, so it cannot name the differing fields.
             let mut new = stored
                 .with_labels_from(&desired)
                 .map_err(|_| ApiError::Invalid("only updates to Labels are allowed".to_owned()))?;
+
             context.set_expected_version(tx.view(), &mut new, version);
             let id = new.id().to_owned();
             tx.update(new)?;
@@ -180,7 +200,9 @@ pub fn remove_one<T: SecretOrConfig>(
     reference: &str,
 ) -> Result<(), ApiError> {
     let stored = tx.view().resolve::<T>(reference)?;
-    let (id, name) = (stored.id().to_owned(), stored.name().to_owned());
+    let id = stored.id().to_owned();
+    let name = stored.name().to_owned();
+
     let service_names = T::services_using(tx.view(), &id);
     if !service_names.is_empty() {
         return Err(ApiError::Conflict(format!(
@@ -189,11 +211,15 @@ pub fn remove_one<T: SecretOrConfig>(
             service_names.join(", ")
         )));
     }
-    let follower = in_use::follow_secrets(tx.view()).find(|(secret, _)| *secret == name);
-    if let Some((_, stack)) = follower.filter(|_| T::KIND == swarm_api::Kind::Secret) {
+
+    if T::KIND == swarm_api::Kind::Secret
+        && let Some((_, stack)) =
+            in_use::follow_secrets(tx.view()).find(|(secret, _)| *secret == name)
+    {
         return Err(ApiError::Conflict(format!(
             "secret '{name}' is in use by stack {stack} to follow its repository"
         )));
     }
+
     Ok(tx.remove::<T>(&id)?)
 }

@@ -31,6 +31,7 @@ mod validate;
 pub(crate) mod volume_warnings;
 pub(crate) mod warnings;
 
+/// Creates one service; see [`batch_update`].
 pub async fn create(
     context: &ControlContext,
     request: CreateServiceRequest,
@@ -48,52 +49,83 @@ pub async fn batch_update(
 ) -> Result<BatchUpdateServicesResponse, ApiError> {
     let BatchUpdateServicesRequest { removals, creations, updates } = request;
     batch::check_count(context.client.as_ref(), removals.len() + creations.len() + updates.len())?;
-    let now = context.clock.now_nanos();
-    let new_services = creations.into_iter().enumerate();
-    let new_services =
-        new_services.map(|(index, request)| new_service(context.nth_new_id(index), request));
-    let new_services: Vec<Service> = new_services.collect::<Result<_, ApiError>>()?;
+
+    // Validation that does not need the store runs before the transaction.
+    let mut new_services = Vec::new();
+    for (index, request) in creations.into_iter().enumerate() {
+        new_services.push(new_service(context.nth_new_id(index), request)?);
+    }
     let updates: Vec<ServiceUpdate> =
         updates.into_iter().map(ServiceUpdate::from_request).collect::<Result<_, _>>()?;
-    let references = updates.iter().map(|u| u.request.service_id.clone());
-    let references: Vec<String> =
-        new_services.iter().map(|service| service.id.clone()).chain(references).collect();
+
+    let now = context.clock.now_nanos();
     let previous = context.store.view();
-    let commit = context.write_idempotent(|tx| {
-        let before = tx.view().clone();
-        for request in &removals {
-            remove_one(tx, &request.service)?;
-        }
-        let (mut ids, mut batch) = (Vec::new(), batch::BatchLimiter::new(context.client.as_ref()));
-        for service in &new_services {
-            create_one(context, tx, service.clone(), now)?;
-            batch.add(tx.view(), &service.id)?;
-            ids.push(service.id.clone());
-        }
-        for update in &updates {
-            let id = update.execute(context, tx, now)?;
-            batch.add(tx.view(), &id)?;
-            ids.push(id);
-        }
-        ids.iter().try_for_each(|id| ports::check_conflicts(&before, tx.view(), id))?;
-        ids.iter().try_for_each(|id| addresses::check(&before, tx.view(), id))?;
-        Ok(ids)
+    let written_ids = context
+        .write_idempotent(|tx| {
+            let before = tx.view().clone();
+            for request in &removals {
+                remove_one(tx, &request.service)?;
+            }
+
+            let mut ids = Vec::new();
+            let mut limiter = batch::BatchLimiter::new(context.client.as_ref());
+            for service in &new_services {
+                create_one(context, tx, service.clone(), now)?;
+                limiter.add(tx.view(), &service.id)?;
+                ids.push(service.id.clone());
+            }
+            for update in &updates {
+                let id = update.execute(context, tx, now)?;
+                limiter.add(tx.view(), &id)?;
+                ids.push(id);
+            }
+
+            for id in &ids {
+                ports::check_conflicts(&before, tx.view(), id)?;
+            }
+            for id in &ids {
+                addresses::check(&before, tx.view(), id)?;
+            }
+            Ok(ids)
+        })
+        .await?;
+
+    // If an earlier attempt of this request has committed the change, the transaction did not run,
+    // and the services are found by the references in the request.
+    let references = written_ids.unwrap_or_else(|| {
+        let created = new_services.iter().map(|service| service.id.clone());
+        let updated = updates.iter().map(|update| update.request.service_id.clone());
+        created.chain(updated).collect()
     });
-    // An earlier attempt of this request may have already committed the change.
-    let ids = commit.await?.unwrap_or(references);
     let view = context.store.view();
-    let resolved = ids.iter().map(|id| view.resolve::<Service>(id).cloned());
-    let services: Vec<Service> = resolved.collect::<Result<_, _>>()?;
-    let mut warnings: Vec<String> = services
-        .iter()
-        .flat_map(|service| warnings::for_service(context, &view, service))
-        .collect();
-    warnings
-        .extend(services.iter().flat_map(|s| volume_warnings::for_change(context, &previous, s)));
-    warnings.extend(services.iter().filter_map(|service| canary::warning(&previous, service)));
-    warnings.extend(services.iter().filter_map(|s| warnings::update_downtime(&previous, s)));
+    let mut services = Vec::new();
+    for reference in &references {
+        services.push(view.resolve::<Service>(reference)?.clone());
+    }
+
+    let warnings = change_warnings(context, &previous, &view, &services);
     let services = services.into_iter().map(redact::service).collect();
     Ok(BatchUpdateServicesResponse { services, warnings })
+}
+
+/// Returns the warnings about `services`, which were written between `before` and `after`.
+fn change_warnings(
+    context: &ControlContext,
+    before: &View,
+    after: &View,
+    services: &[Service],
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for service in services {
+        warnings.extend(warnings::for_service(context, after, service));
+    }
+    for service in services {
+        warnings.extend(volume_warnings::for_change(context, before, service));
+    }
+    warnings.extend(services.iter().filter_map(|service| canary::warning(before, service)));
+    warnings
+        .extend(services.iter().filter_map(|service| warnings::update_downtime(before, service)));
+    warnings
 }
 
 /// Builds a new service, running the validation that does not require the store.
@@ -119,11 +151,13 @@ fn prepare_spec(
     if restricted_client(context.client.as_ref()).is_some() {
         validate::runnable(&spec)?;
     }
+
     let mut spec = resolve::service(view, spec)?;
     resolve::check_variables(context.client.as_ref(), view, &spec)?;
     if context.admission().has_evidence() && admission::is_required(stored, &spec) {
         context.admission().pin(&mut spec);
     }
+
     let before = stored.and_then(|service| service.spec.as_ref());
     enforce_private_userns(context.client.as_ref(), before, &mut spec)?;
     Ok(spec)
@@ -135,17 +169,20 @@ fn create_one(
     mut service: Service,
     now: i64,
 ) -> Result<(), ApiError> {
-    service.spec =
-        Some(prepare_spec(context, tx.view(), None, service.spec.take().unwrap_or_default())?);
+    let requested = service.spec.take().unwrap_or_default();
+    service.spec = Some(prepare_spec(context, tx.view(), None, requested)?);
     dns_scope::update_scope(context.client.as_ref(), None, &mut service);
     image_access::update_records(context, tx.view(), &mut service, false)?;
+
     if service.is_job() && service.schedule().is_none() {
         job::start_run(&mut service, now, "");
     }
+
     check_service(context, tx.view(), &mut service)?;
     Ok(tx.create(service)?)
 }
 
+/// Lists the matching services with their task counts and, on request, their statuses.
 pub async fn list(
     context: &ControlContext,
     request: ListServicesRequest,
@@ -153,21 +190,30 @@ pub async fn list(
     let filter = filter::compile(request.filters.as_ref())?;
     let modes: BTreeSet<&str> = request.modes.iter().map(String::as_str).collect();
     let view = context.view().await?;
-    let is_match = |service: &&Service| {
-        filter.matches(*service, &[service.name()])
-            && (modes.is_empty() || modes.contains(service.mode_name()))
-    };
-    let to_response = |service: &&Service| match (request.versions_only, request.omit_history) {
-        (true, _) => Service { id: service.id.clone(), meta: service.meta, ..Service::default() },
-        (false, true) => without_history(service),
-        (false, false) => redact::service(Service::clone(service)),
-    };
-    let services: Vec<&Service> = view.all::<Service>().filter(is_match).collect();
-    let counts = services.iter().map(|s| (s.id.clone(), task_counts(&view, s))).collect();
-    let with_status = services.iter().filter(|_| request.include_status);
-    let statuses = with_status.map(|s| (s.id.clone(), context.statuses.get(&view, s))).collect();
-    let services = services.iter().map(to_response).collect();
-    Ok(ListServicesResponse { services, counts, statuses })
+
+    let mut response = ListServicesResponse::default();
+    for service in view.all::<Service>() {
+        let is_match = filter.matches(service, &[service.name()])
+            && (modes.is_empty() || modes.contains(service.mode_name()));
+        if !is_match {
+            continue;
+        }
+
+        response.counts.insert(service.id.clone(), task_counts(&view, service));
+        if request.include_status {
+            response.statuses.insert(service.id.clone(), context.statuses.get(&view, service));
+        }
+
+        let listed = if request.versions_only {
+            Service { id: service.id.clone(), meta: service.meta, ..Service::default() }
+        } else if request.omit_history {
+            without_history(service)
+        } else {
+            redact::service(service.clone())
+        };
+        response.services.push(listed);
+    }
+    Ok(response)
 }
 
 /// Copies a service without its credentials and its history, which accounts for most of its size.
@@ -209,6 +255,7 @@ pub async fn get(
     Ok(GetServiceResponse { service: Some(redact::service(service.clone())), counts })
 }
 
+/// Updates or rolls back one service; see [`batch_update`].
 pub async fn update(
     context: &ControlContext,
     request: UpdateServiceRequest,
@@ -269,22 +316,27 @@ impl ServiceUpdate {
         tx: &mut Transaction,
         now: i64,
     ) -> Result<String, ApiError> {
-        let stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
+        let mut stored = tx.view().resolve::<Service>(&self.request.service_id)?.clone();
         let id = stored.id.clone();
         let auth = &self.request.registry_auth;
+
         let mut changed = match self.desired_spec(context, tx.view(), &stored)? {
             // New credentials with an unchanged spec do not replace tasks or create a revision.
             Some(spec) if auth.is_some() && stored.spec.as_ref() == Some(&spec) => {
                 // Resume a paused update, which may have failed because of missing credentials.
-                let status = stored.update_status.clone().filter(|_| !stored.is_update_paused());
-                Service { update_status: status, ..stored }
+                if stored.is_update_paused() {
+                    stored.update_status = None;
+                }
+                stored
             }
             Some(spec) => apply_spec(stored, spec, now)?,
             None => roll_back(context, tx, stored, self.request.rollback_to, now)?,
         };
+
         image_access::update_records(context, tx.view(), &mut changed, self.spec.is_none())?;
         changed.registry_auth = auth.clone().or(changed.registry_auth);
         dns_scope::update_scope(context.client.as_ref(), tx.view().get(&id), &mut changed);
+
         check_service(context, tx.view(), &mut changed)?;
         context.set_expected_version(tx.view(), &mut changed, self.request.version);
         tx.update(changed)?;
@@ -316,7 +368,9 @@ fn check_host_access(view: &View, service: &Service) -> Result<(), ApiError> {
     if requested.is_empty() || !is_forbidden {
         return Ok(());
     }
-    let (name, requested) = (service.spec_name(), requested.join(", "));
+
+    let name = service.spec_name();
+    let requested = requested.join(", ");
     Err(ApiError::Invalid(format!(
         "service {name}: {requested}: not allowed in this cluster (see 'update --allow-privileged')"
     )))
@@ -346,6 +400,7 @@ fn require_spec(spec: Option<ServiceSpec>) -> Result<ServiceSpec, ApiError> {
     spec.ok_or_else(|| ApiError::Invalid("service spec must be provided".into()))
 }
 
+/// Returns `service` with a new spec. Fails if the spec changes the name or the mode.
 fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Service, ApiError> {
     let name = spec.name();
     if name != service.name() {
@@ -354,6 +409,7 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
             service.name()
         )));
     }
+
     if spec.mode_name() != service.mode_name() {
         return Err(ApiError::Unsupported(format!(
             "service mode change is not allowed (service {} is {})",
@@ -361,12 +417,15 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
             service.mode_name()
         )));
     }
-    let stored = (spec.canary.is_some() || service.canary.is_some()).then(|| service.clone());
+
+    let has_canary = spec.canary.is_some() || service.canary.is_some();
+    let stored = has_canary.then(|| service.clone());
     let before = service.spec.clone().unwrap_or_default();
-    let range = |spec: &ServiceSpec| spec.auto_update.as_ref().map(|policy| policy.semver.clone());
-    if range(&spec) != range(&before) {
+
+    if auto_update_range(&spec) != auto_update_range(&before) {
         service.auto_update_status = None;
     }
+
     service.previous_spec_version = service.spec_version;
     if task_defining_fields(&spec) != task_defining_fields(&before) {
         service.spec_version = service.version();
@@ -376,15 +435,23 @@ fn apply_spec(mut service: Service, spec: ServiceSpec, now: i64) -> Result<Servi
     if let Some(stored) = &stored {
         canary::update_state(stored, &mut service);
     }
+
     if service.is_job() {
         rerun_job(&mut service, &before, &spec, now);
     }
     Ok(service)
 }
 
+fn auto_update_range(spec: &ServiceSpec) -> Option<&str> {
+    spec.auto_update.as_ref().map(|policy| policy.semver.as_str())
+}
+
+fn force_update(spec: &ServiceSpec) -> u64 {
+    spec.task.as_ref().map_or(0, |task| task.force_update)
+}
+
 /// Reruns an updated job. A cron job waits for its next run unless the update is forced.
 fn rerun_job(service: &mut Service, before: &ServiceSpec, after: &ServiceSpec, now: i64) {
-    let force_update = |spec: &ServiceSpec| spec.task.as_ref().map_or(0, |t| t.force_update);
     let is_cron_job = after.schedule.is_some() || before.schedule.is_some();
     if !is_cron_job || force_update(before) != force_update(after) {
         job::start_run(service, now, "");
@@ -403,20 +470,25 @@ fn roll_back(
     revision_number: u64,
     now: i64,
 ) -> Result<Service, ApiError> {
-    let conflict =
-        |reason: String| ApiError::Conflict(format!("service {} {reason}", service.name()));
+    let name = service.name();
     let target = match revision_number {
-        0 => service.previous_spec.clone().ok_or_else(|| "does not have a previous spec".into()),
-        _ => revision::restore_spec(&service, revision_number),
+        0 => service.previous_spec.clone().ok_or_else(|| {
+            ApiError::Conflict(format!("service {name} does not have a previous spec"))
+        })?,
+        _ => revision::restore_spec(&service, revision_number)
+            .map_err(|reason| ApiError::Conflict(format!("service {name} {reason}")))?,
     };
+
     // Secrets or networks referenced by the target spec may have been removed.
-    let target = prepare_spec(context, tx.view(), Some(&service), target.map_err(conflict)?)?;
+    let target = prepare_spec(context, tx.view(), Some(&service), target)?;
+
     service.previous_spec_version = service.spec_version;
     service.spec_version = service.version();
     // Dependencies were met when this spec ran before.
     service.dependencies_met_version = Some(service.spec_version);
     service.canary = None;
     revision::roll_back_spec(&mut service, target, from_nanos(now));
+
     if service.is_job() {
         if service.schedule().is_none() {
             job::start_run(&mut service, now, "");
@@ -424,6 +496,7 @@ fn roll_back(
         service.job_status.get_or_insert_default().next_run_at = None;
         return Ok(service);
     }
+
     let to =
         if revision_number > 0 { format!(" to version {revision_number}") } else { String::new() };
     let message = format!("manually requested rollback{to}");

@@ -16,9 +16,12 @@ const MAX_FILES: usize = 500;
 
 /// Replaces the data of the stack's encrypted secrets with their plaintext.
 pub async fn decrypt_stack(context: &ControlContext, spec: &mut StackSpec) -> Result<(), ApiError> {
-    let declared = spec.secrets.iter_mut().filter(|declaration| !declaration.external);
-    let secrets = declared.filter_map(|d| Some((d.spec.as_mut()?, d.location.as_str())));
-    let secrets: Vec<_> = secrets.collect();
+    let mut secrets = Vec::new();
+    for declaration in spec.secrets.iter_mut().filter(|declaration| !declaration.external) {
+        if let Some(secret) = &mut declaration.spec {
+            secrets.push((secret, declaration.location.as_str()));
+        }
+    }
     decrypt(context, &spec.name, secrets).await
 }
 
@@ -37,11 +40,13 @@ pub async fn decrypt(
     if secrets.is_empty() {
         return Ok(());
     }
+
     operator::check_stack(context.client.as_ref(), stack)?;
     if secrets.len() > MAX_FILES {
         let message = format!("a request can have at most {MAX_FILES} SOPS-encrypted secrets");
         return Err(ApiError::Invalid(message));
     }
+
     let keys = age_key::private_keys(&context.view().await?, stack);
     let mut files = Vec::new();
     for (spec, _) in &secrets {
@@ -49,6 +54,7 @@ pub async fn decrypt(
         let text = String::from_utf8_lossy(&spec.data).into_owned();
         files.push(EncryptedFile { text, source: spec.sops.clone().unwrap_or_default() });
     }
+
     let plaintexts = match age_key::helper(context)?.decrypt(keys, files).await {
         Ok(plaintexts) if plaintexts.len() == secrets.len() => plaintexts,
         Err(SopsError::File { index, line, message }) if index < secrets.len() => {
@@ -59,6 +65,7 @@ pub async fn decrypt(
         Ok(_) => return Err(ApiError::Internal("cannot decrypt: incomplete response".into())),
         Err(error) => return Err(ApiError::Internal(format!("cannot decrypt: {error}"))),
     };
+
     for ((spec, location), plaintext) in secrets.into_iter().zip(plaintexts) {
         let name = spec.sops.take().unwrap_or_default().file_name;
         if plaintext.is_empty() {

@@ -16,6 +16,7 @@ pub async fn list(
     Ok(ListStackQuotasResponse { quotas: operator::quota::statuses(&context.view().await?) })
 }
 
+/// Sets the given limits of a stack, or the defaults if its name is empty. Other limits are kept.
 pub async fn set(
     context: &ControlContext,
     request: SetStackQuotaRequest,
@@ -25,31 +26,40 @@ pub async fn set(
         name::validate_service(&stack)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
     }
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
-        *entry = quota.unwrap_or_default().or(entry);
-        if cluster.stack_quotas.len() > MAX_QUOTAS {
-            let message = format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");
-            return Err(ApiError::Conflict(message));
-        }
-        Ok(tx.update(cluster)?)
-    });
-    commit.await.map(|_| SetStackQuotaResponse {})
+
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let entry = cluster.stack_quotas.entry(stack.clone()).or_default();
+            *entry = quota.unwrap_or_default().or(entry);
+            if cluster.stack_quotas.len() > MAX_QUOTAS {
+                let message =
+                    format!("the cluster already has {MAX_QUOTAS} quotas: remove one first");
+                return Err(ApiError::Conflict(message));
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+    Ok(SetStackQuotaResponse {})
 }
 
 pub async fn remove(
     context: &ControlContext,
     request: RemoveStackQuotaRequest,
 ) -> Result<RemoveStackQuotaResponse, ApiError> {
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        if cluster.stack_quotas.remove(&request.stack).is_none() {
-            return Err(ApiError::NotFound(format!("no {} is set", display_name(&request.stack))));
-        }
-        Ok(tx.update(cluster)?)
-    });
-    commit.await.map(|_| RemoveStackQuotaResponse {})
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            if cluster.stack_quotas.remove(&request.stack).is_none() {
+                return Err(ApiError::NotFound(format!(
+                    "no {} is set",
+                    display_name(&request.stack)
+                )));
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+    Ok(RemoveStackQuotaResponse {})
 }
 
 /// Returns the quota's display name for errors and audit events.

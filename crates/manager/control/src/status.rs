@@ -36,24 +36,32 @@ pub(crate) fn affected_statuses<'a>(
     changes: impl Iterator<Item = &'a Change>,
     scope: Option<&'a BTreeSet<String>>,
 ) -> BTreeMap<String, ServiceStatus> {
-    let (mut ids, mut has_node_change) = (BTreeSet::new(), false);
+    let mut ids = BTreeSet::new();
+    let mut has_node_change = false;
     for change in changes {
         ids.extend(change.object::<Service>().map(|service| &service.id));
         ids.extend(change.object::<Task>().map(|task| &task.service_id));
-        if let Some(node) = change.object::<Node>().filter(|_| affects_counts(change)) {
+        if let Some(node) = change.object::<Node>()
+            && affects_counts(change)
+        {
             ids.extend(view.tasks_by_node(&node.id).map(|task| &task.service_id));
             has_node_change = true;
         }
     }
-    let is_global = |id: &&String| view.get::<Service>(id).is_some_and(Service::is_global);
-    match scope {
-        _ if !has_node_change => {}
-        Some(scope) => {
+
+    // A node change also affects the desired count of global services that have no task on it.
+    if has_node_change {
+        if let Some(scope) = scope {
             ids.retain(|id| scope.contains(*id));
-            ids.extend(scope.iter().filter(is_global));
+            ids.extend(
+                scope.iter().filter(|id| view.get::<Service>(id).is_some_and(Service::is_global)),
+            );
+        } else {
+            let global = view.all::<Service>().filter(|service| service.is_global());
+            ids.extend(global.map(|service| &service.id));
         }
-        None => ids.extend(view.all::<Service>().filter(|s| s.is_global()).map(|s| &s.id)),
     }
+
     let services = ids.into_iter().filter_map(|id| view.get::<Service>(id));
     services.map(|service| (service.id.clone(), service_status(view, service))).collect()
 }
@@ -65,18 +73,28 @@ fn affects_counts(change: &Change) -> bool {
     else {
         return true;
     };
-    (old.state(), old.role, &old.spec, &old.description)
-        != (new.state(), new.role, &new.spec, &new.description)
+
+    old.state() != new.state()
+        || old.role != new.role
+        || old.spec != new.spec
+        || old.description != new.description
 }
 
 /// Returns the distinct reasons why the tasks of a service are not running.
 fn task_errors(view: &View, service: &Service) -> Vec<TaskError> {
     let summary = view.task_summary(&service.id);
-    // Grouping is expensive, and during a deployment most tasks start normally.
-    let may_have_error = |t: &Task| t.consecutive_failures > 0 || !t.pending_reason().is_empty();
-    if summary.running == summary.total || !view.tasks_by_service(&service.id).any(may_have_error) {
+    if summary.running == summary.total {
         return Vec::new();
     }
+
+    // Grouping is expensive, and during a deployment most tasks start normally.
+    let may_have_error = view
+        .tasks_by_service(&service.id)
+        .any(|task| task.consecutive_failures > 0 || !task.pending_reason().is_empty());
+    if !may_have_error {
+        return Vec::new();
+    }
+
     let slots = slot::group(view.tasks_by_service(&service.id));
     let mut seen = BTreeSet::new();
     let errors = slots.values().filter_map(|tasks| slot_error(tasks));
@@ -89,6 +107,7 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
     if !task.should_run() || matches!(task.state(), TaskState::Running | TaskState::Complete) {
         return None;
     }
+
     let last_failure = previous.iter().find(|task| task.has_failed()).map(|t| t.status_reason());
     let message = match (last_failure, task.consecutive_failures) {
         (None, _) | (_, 0) => task.pending_reason(),
@@ -97,8 +116,12 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
         (Some(reason), 1) => reason.to_owned(),
         (Some(reason), count) => format!("{reason} ({count} times)"),
     };
-    let retry_at = task.start_after.filter(|_| task.is_delayed());
-    (!message.is_empty()).then_some(TaskError { message, retry_at })
+    if message.is_empty() {
+        return None;
+    }
+
+    let retry_at = if task.is_delayed() { task.start_after } else { None };
+    Some(TaskError { message, retry_at })
 }
 
 /// Counts a service's tasks. A task is running if its desired and actual states are running and its node is not down.
@@ -106,6 +129,7 @@ fn slot_error(tasks: &[&Task]) -> Option<TaskError> {
 pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
     let running = view.task_summary(&service.id).running;
     let mut counts = ServiceCounts { running, ..ServiceCounts::default() };
+
     if service.is_job() {
         let iteration = service.latest_run().map_or(0, |run| run.iteration);
         for task in view.tasks_by_service(&service.id) {
@@ -114,6 +138,7 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
             counts.desired += u64::from(task.should_run() && !task.is_terminal());
         }
     }
+
     match service.mode() {
         Mode::Replicated(mode) => counts.desired = mode.replicas,
         Mode::ReplicatedJob(mode) => {
@@ -129,13 +154,14 @@ pub(crate) fn task_counts(view: &View, service: &Service) -> ServiceCounts {
 /// Counts the nodes of a global service: eligible nodes, plus ineligible nodes that still run one of its tasks.
 fn global_node_count(view: &View, service: &Service) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
-    let is_live = |t: &&Task| t.should_run() && !t.is_terminal();
-    let tasks = view.tasks_by_service(&service.id).filter(is_live);
-    let occupied: BTreeSet<&str> = tasks.map(|t| t.node_id.as_str()).collect();
-    let nodes = view.all::<Node>();
-    nodes
-        .filter(|n| {
-            occupied.contains(n.id.as_str()) || swarm_orchestrator::should_have_task(n, spec)
-        })
-        .count() as u64
+    let occupied: BTreeSet<&str> = view
+        .tasks_by_service(&service.id)
+        .filter(|task| task.should_run() && !task.is_terminal())
+        .map(|task| task.node_id.as_str())
+        .collect();
+
+    let nodes = view.all::<Node>().filter(|node| {
+        occupied.contains(node.id.as_str()) || swarm_orchestrator::should_have_task(node, spec)
+    });
+    nodes.count() as u64
 }

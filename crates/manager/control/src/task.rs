@@ -22,17 +22,11 @@ pub async fn list(
     let filter = filter::compile(request.filters.as_ref())?;
     let states: BTreeSet<i32> = request.desired_states.iter().copied().collect();
     let view = context.view().await?;
-    let services: BTreeSet<String> =
-        resolve_ids::<Service>(&view, &request.service_ids)?.into_iter().collect();
-    let nodes: BTreeSet<String> =
-        resolve_ids::<Node>(&view, &request.node_ids)?.into_iter().collect();
-    let is_match = |task: &&Task| {
-        (nodes.is_empty() || nodes.contains(&task.node_id))
-            && (states.is_empty() || states.contains(&task.desired_state))
-            && (!request.up_to_date || is_up_to_date(&view, task))
-            && matches_filter(&filter, task)
-    };
-    // Clients poll by service or node several times per second, so use the indexes instead of scanning all tasks.
+    let services = resolve_ids::<Service>(&view, &request.service_ids)?;
+    let nodes = resolve_ids::<Node>(&view, &request.node_ids)?;
+
+    // Clients poll by service or node several times per second, so use the indexes instead of
+    // scanning all tasks.
     let candidates: Box<dyn Iterator<Item = &Task>> = if !services.is_empty() {
         Box::new(services.iter().flat_map(|service| view.tasks_by_service(service)))
     } else if !nodes.is_empty() {
@@ -40,7 +34,14 @@ pub async fn list(
     } else {
         Box::new(view.all::<Task>())
     };
-    Ok(ListTasksResponse { tasks: candidates.filter(is_match).cloned().collect() })
+
+    let tasks = candidates.filter(|task| {
+        (nodes.is_empty() || nodes.contains(&task.node_id))
+            && (states.is_empty() || states.contains(&task.desired_state))
+            && (!request.up_to_date || is_up_to_date(&view, task))
+            && matches_filter(&filter, task)
+    });
+    Ok(ListTasksResponse { tasks: tasks.cloned().collect() })
 }
 
 /// Returns whether the task matches `filter`. Tasks inherit their service's labels.
@@ -60,22 +61,31 @@ pub async fn get(
 ) -> Result<GetTaskResponse, ApiError> {
     let view = context.view().await?;
     // IDs never contain dots.
-    let task = match request.task.contains('.') {
-        true => find::task(&view, &request.task)?,
-        false => view.resolve::<Task>(&request.task)?,
+    let task = if request.task.contains('.') {
+        find::task(&view, &request.task)?
+    } else {
+        view.resolve::<Task>(&request.task)?
     };
     Ok(GetTaskResponse { task: Some(task.clone()) })
 }
 
 /// Resolves names to IDs. The full ID of a removed object is accepted because its tasks may still exist.
-fn resolve_ids<T: Stored>(view: &View, references: &[String]) -> Result<Vec<String>, ApiError> {
+fn resolve_ids<T: Stored>(
+    view: &View,
+    references: &[String],
+) -> Result<BTreeSet<String>, ApiError> {
     filter::check_count(&format!("{} references", T::NOUN), references.len(), filter::MAX_VALUES)?;
-    let resolve = |reference: &String| match view.resolve::<T>(reference) {
-        Ok(object) => Ok(object.id().to_owned()),
-        Err(_) if reference.len() == id::ID_LEN => Ok(reference.clone()),
-        Err(error) => Err(error.into()),
-    };
-    references.iter().map(resolve).collect()
+
+    let mut ids = BTreeSet::new();
+    for reference in references {
+        let id = match view.resolve::<T>(reference) {
+            Ok(object) => object.id().to_owned(),
+            Err(_) if reference.len() == id::ID_LEN => reference.clone(),
+            Err(error) => return Err(error.into()),
+        };
+        ids.insert(id);
+    }
+    Ok(ids)
 }
 
 fn is_up_to_date(view: &View, task: &Task) -> bool {

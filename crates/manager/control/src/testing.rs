@@ -21,14 +21,17 @@ use crate::{ControlContext, network, secret, service};
 pub async fn test_context() -> ControlContext {
     let store = Store::standalone();
     let named = |name: &str| Some(Annotations { name: name.into(), ..Annotations::default() });
+
     let cluster = Cluster {
         id: "c1".into(),
         spec: Some(ClusterSpec { annotations: named("default"), ..ClusterSpec::default() }),
         root_ca: Some(RootCa { key_pem: "hidden".into(), ..RootCa::default() }),
         ..Cluster::default()
     };
+
     let spec = NetworkSpec { annotations: named("ingress"), ingress: true, ..Default::default() };
     let ingress = Network { id: "in".into(), spec: Some(spec), ..Network::default() };
+
     store
         .transact(0, |tx| {
             tx.create(cluster.clone())?;
@@ -90,6 +93,7 @@ pub async fn root_and_operator(stacks: &[&str]) -> (ControlContext, ControlConte
         stacks: stacks.iter().map(|stack| (*stack).to_owned()).collect(),
         ..ApiClient::default()
     };
+
     let mut operator = root.clone();
     root.write(|tx| {
         let mut cluster = tx.view().cluster().cloned().unwrap();

@@ -52,11 +52,14 @@ impl watch_server::Watch for WatchService {
         let selector_count = request.get_ref().selectors.len();
         filter::check_count("selectors", selector_count, MAX_SELECTORS)?;
         let reservation = swarm_budget::reserve(selector_count * SELECTOR_BYTES)?;
+
         if request.extensions().get::<ReplicaRead>().is_none() {
             self.managers.read_barrier().await.map_err(ApiError::Store)?;
         }
+
         let client = calling_client(&self.store.view(), &request)?;
         let messages = watch(&self.store, request.into_inner(), client).inspect(move |_| {
+            // The stream owns the reservation, so the memory stays charged until it is dropped.
             let _reservation = &reservation;
         });
         Ok(Response::new(Box::pin(messages)))
@@ -88,15 +91,20 @@ fn watch(
             Err(Lagged) => (store.subscribe(), true),
         },
     };
+
     let version = subscription.version();
     let initial = Some(WatchMessage { version, resync, ..WatchMessage::default() });
     let scope = service_scope(&request.selectors);
     let selectors = request.selectors.into_iter().map(to_store_selector).collect();
-    let subscription = subscription.with_selectors(selectors);
-    let include_previous = request.include_previous;
-    let next_status_at = request.include_status.then(Instant::now);
-    let watcher =
-        Watcher { subscription, include_previous, next_status_at, scope, client, initial };
+    let watcher = Watcher {
+        subscription: subscription.with_selectors(selectors),
+        include_previous: request.include_previous,
+        next_status_at: request.include_status.then(Instant::now),
+        scope,
+        client,
+        initial,
+    };
+
     futures::stream::unfold(watcher, |mut watcher| async move {
         let message = watcher.next().await;
         Some((Ok(message), watcher))
@@ -108,16 +116,22 @@ impl Watcher {
         if let Some(initial) = self.initial.take() {
             return initial;
         }
-        self.next_changes().await.unwrap_or_else(|Lagged| {
-            let version = self.subscription.resync().version();
-            WatchMessage { version, resync: true, ..WatchMessage::default() }
-        })
+
+        match self.next_changes().await {
+            Ok(message) => message,
+            Err(Lagged) => {
+                let version = self.subscription.resync().version();
+                WatchMessage { version, resync: true, ..WatchMessage::default() }
+            }
+        }
     }
 
     async fn next_changes(&mut self) -> Result<WatchMessage, Lagged> {
         let mut commits = vec![self.subscription.next().await?];
         let mut message = WatchMessage::default();
+
         if let Some(deadline) = self.next_status_at {
+            // Batch the commits until the next statuses are due.
             while Instant::now() < deadline
                 && let Ok(commit) = timeout_at(deadline, self.subscription.next()).await
             {
@@ -127,19 +141,23 @@ impl Watcher {
             while let Some(commit) = self.subscription.try_next()? {
                 commits.push(commit);
             }
+
             let changes = commits.iter().flat_map(|commit| &commit.changes);
             let scope = self.scope.as_ref();
             message.statuses = status::affected_statuses(self.subscription.view(), changes, scope);
             let interval = if scope.is_some() { SCOPED_STATUS_INTERVAL } else { STATUS_INTERVAL };
             self.next_status_at = Some(Instant::now() + interval);
         }
-        let to_event = |change| to_watch_event(change, self.include_previous, self.client.as_ref());
-        let events = commits.iter().flat_map(|commit| &commit.changes).filter_map(to_event);
-        Ok(WatchMessage {
-            events: events.collect(),
-            version: self.subscription.version(),
-            ..message
-        })
+
+        for change in commits.iter().flat_map(|commit| &commit.changes) {
+            message.events.extend(to_watch_event(
+                change,
+                self.include_previous,
+                self.client.as_ref(),
+            ));
+        }
+        message.version = self.subscription.version();
+        Ok(message)
     }
 }
 
@@ -170,17 +188,26 @@ fn to_watch_event(
     if !is_admin && is_admin_only {
         return None;
     }
-    let is_removed = |network: &Network| network.pending_delete;
+
+    // For clients, a network is removed when it is marked for deletion.
+    if change.old::<Network>().is_some_and(|network| network.pending_delete) {
+        return None;
+    }
     let action = match change.action {
-        _ if change.old::<Network>().is_some_and(is_removed) => return None,
-        _ if change.object::<Network>().is_some_and(is_removed) => ChangeAction::Removed,
+        _ if change.object::<Network>().is_some_and(|network| network.pending_delete) => {
+            ChangeAction::Removed
+        }
         Action::Created => ChangeAction::Created,
         Action::Updated => ChangeAction::Updated,
         Action::Removed => ChangeAction::Removed,
     };
-    let previous =
-        change.old.as_ref().filter(|_| include_previous && change.action == Action::Updated);
-    let previous = previous.map(|object| redact::object(object, client));
+
+    let previous = match &change.old {
+        Some(old) if include_previous && change.action == Action::Updated => {
+            Some(redact::object(old, client))
+        }
+        _ => None,
+    };
     let object = Some(redact::object(&change.object, client));
     Some(WatchEvent { action: action.into(), object, previous })
 }

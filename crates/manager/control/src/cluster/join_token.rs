@@ -15,11 +15,13 @@ const MAX_VALIDITY: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Maximum number of unexpired temporary tokens, which bounds the size of the cluster object.
 const MAX_TOKENS: usize = 1000;
 
+/// Stores the digest of a temporary token, and deletes the tokens that have expired.
 pub async fn create(
     context: &ControlContext,
     request: CreateJoinTokenRequest,
 ) -> Result<CreateJoinTokenResponse, ApiError> {
     let validity = validate(&request)?;
+
     let now = context.clock.now();
     let token = TemporaryJoinToken {
         role: request.role().into(),
@@ -28,15 +30,18 @@ pub async fn create(
         single_use: request.single_use,
         used_by: String::new(),
     };
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
-        root_ca.temporary_tokens.retain(|existing| !is_expired(existing, now));
-        insert(&mut root_ca.temporary_tokens, token.clone())?;
-        tx.update(cluster)?;
-        Ok(())
-    });
-    commit.await?;
+
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let root_ca = cluster.root_ca.as_mut().ok_or_else(ApiError::initializing)?;
+            root_ca.temporary_tokens.retain(|existing| !is_expired(existing, now));
+            insert(&mut root_ca.temporary_tokens, token.clone())?;
+            tx.update(cluster)?;
+            Ok(())
+        })
+        .await?;
+
     Ok(CreateJoinTokenResponse {})
 }
 
@@ -46,9 +51,11 @@ fn validate(request: &CreateJoinTokenRequest) -> Result<Duration, ApiError> {
         let message = "invalid join token digest: expected a SHA-256 hash as 50 base 36 digits";
         return Err(ApiError::Invalid(message.into()));
     }
+
     let validity = request.validity.as_ref().map(to_std).unwrap_or_default();
     if validity.is_zero() || validity > MAX_VALIDITY {
-        let (validity, max) = (duration::format(validity), duration::format(MAX_VALIDITY));
+        let validity = duration::format(validity);
+        let max = duration::format(MAX_VALIDITY);
         return Err(ApiError::Invalid(format!(
             "invalid join token lifetime {validity}: must be greater than 0 and at most {max}"
         )));
@@ -66,6 +73,7 @@ fn insert(tokens: &mut Vec<TemporaryJoinToken>, token: TemporaryJoinToken) -> Re
              some expire, or revoke them with 'swarmctl join-token --rotate'"
         )));
     }
+
     tokens.push(token);
     Ok(())
 }
@@ -76,18 +84,23 @@ pub async fn revoke(
     context: &ControlContext,
     request: RevokeJoinTokenRequest,
 ) -> Result<RevokeJoinTokenResponse, ApiError> {
-    let commit = context.write(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let mut tokens = cluster.root_ca.iter_mut().flat_map(|root| &mut root.temporary_tokens);
-        let Some(token) = tokens.find(|token| token.digest == request.digest) else {
-            return Ok(String::new());
-        };
-        token.expires_at = None;
-        let used_by = token.used_by.clone();
-        tx.update(cluster)?;
-        Ok(used_by)
-    });
-    Ok(RevokeJoinTokenResponse { used_by: commit.await? })
+    let used_by = context
+        .write(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let mut tokens = cluster.root_ca.iter_mut().flat_map(|root| &mut root.temporary_tokens);
+            let Some(token) = tokens.find(|token| token.digest == request.digest) else {
+                return Ok(String::new());
+            };
+
+            // A token without an expiry time counts as expired.
+            token.expires_at = None;
+            let used_by = token.used_by.clone();
+            tx.update(cluster)?;
+            Ok(used_by)
+        })
+        .await?;
+
+    Ok(RevokeJoinTokenResponse { used_by })
 }
 
 #[cfg(test)]

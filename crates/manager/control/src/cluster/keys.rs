@@ -14,14 +14,15 @@ const MIN_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of retained snapshots. Each contains the full state.
 const MAX_SNAPSHOT_RETENTION: u32 = 1000;
 
+/// Returns the unlock key, which is empty if autolock is off.
 pub async fn get_unlock_key(
     context: &ControlContext,
     _: GetUnlockKeyRequest,
 ) -> Result<GetUnlockKeyResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?;
-    let key = cluster.keys.as_ref().and_then(|c| UnlockKey::from_slice(&c.unlock_key));
-    Ok(GetUnlockKeyResponse { unlock_key: key.map(|k| k.to_string()).unwrap_or_default() })
+    let key = cluster.keys.as_ref().and_then(|keys| UnlockKey::from_slice(&keys.unlock_key));
+    Ok(GetUnlockKeyResponse { unlock_key: key.map(|key| key.to_string()).unwrap_or_default() })
 }
 
 pub async fn get_recovery_key(
@@ -30,9 +31,12 @@ pub async fn get_recovery_key(
 ) -> Result<GetRecoveryKeyResponse, ApiError> {
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?;
-    let key = cluster.keys.as_ref().and_then(|c| RecoveryKey::from_slice(&c.recovery_key));
-    let missing = || ApiError::Internal("the cluster has no recovery key".into());
-    Ok(GetRecoveryKeyResponse { recovery_key: key.ok_or_else(missing)?.to_string() })
+    let key = cluster
+        .keys
+        .as_ref()
+        .and_then(|keys| RecoveryKey::from_slice(&keys.recovery_key))
+        .ok_or_else(|| ApiError::Internal("the cluster has no recovery key".into()))?;
+    Ok(GetRecoveryKeyResponse { recovery_key: key.to_string() })
 }
 
 /// Generates or clears keys as required by the updated spec and the request.
@@ -41,6 +45,7 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
     if request.rotate_unlock_key && !autolock {
         return Err(ApiError::Conflict("cannot rotate because autolock is not turned on".into()));
     }
+
     let keys = cluster.keys.get_or_insert_default();
     let mut rotate_data_keys = request.rotate_data_key;
     if !autolock {
@@ -50,9 +55,11 @@ pub fn rotate(cluster: &mut Cluster, request: &UpdateClusterRequest) -> Result<(
         // A leaked unlock key may also have exposed the data keys.
         rotate_data_keys = true;
     }
+
     if rotate_data_keys {
         keys.data_key_epoch += 1;
     }
+
     if request.rotate_recovery_key {
         keys.recovery_key = RecoveryKey::generate().map_err(internal_error)?.bytes().to_vec();
     }
@@ -66,6 +73,7 @@ fn internal_error(error: CaError) -> ApiError {
 /// Validates the automatic snapshot interval and retention count.
 pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
     let Some(settings) = &spec.auto_snapshots else { return Ok(()) };
+
     let interval = settings.interval.as_ref().map(to_std).unwrap_or_default();
     if !interval.is_zero() && interval < MIN_SNAPSHOT_INTERVAL {
         return Err(ApiError::Invalid(format!(
@@ -74,6 +82,7 @@ pub fn check_auto_snapshots(spec: &ClusterSpec) -> Result<(), ApiError> {
             duration::format(interval)
         )));
     }
+
     if !(1..=MAX_SNAPSHOT_RETENTION).contains(&settings.keep) {
         return Err(ApiError::Invalid(format!(
             "automatic snapshot retention must be between 1 and {MAX_SNAPSHOT_RETENTION}, got {}",

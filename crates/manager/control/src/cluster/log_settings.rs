@@ -11,8 +11,12 @@ pub(super) fn resolve(
 ) -> Result<ClusterSpec, ApiError> {
     let mut spec = spec.clone();
     log_driver::credentials::restore_cluster(&mut spec, stored.unwrap_or(&ClusterSpec::default()))
-        .and_then(|()| spec.default_log_driver.iter().try_for_each(log_driver::check))
         .map_err(|error| ApiError::Invalid(error.to_string()))?;
+
+    if let Some(driver) = &spec.default_log_driver {
+        log_driver::check(driver).map_err(|error| ApiError::Invalid(error.to_string()))?;
+    }
+
     if let Some(export) = &spec.log_export {
         export.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     }

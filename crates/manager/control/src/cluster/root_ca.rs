@@ -9,6 +9,7 @@ use super::CLUSTER_NAME;
 use crate::context::{ControlContext, stored_cluster};
 use crate::redact;
 
+/// Starts a rotation to the CA in the request, or to a generated CA if the request has none.
 pub async fn rotate(
     context: &ControlContext,
     request: RotateRootCaRequest,
@@ -24,6 +25,7 @@ pub async fn rotate(
         }
         (certificate, key) => Some(Root::import(certificate, key, now).map_err(invalid_error)?),
     };
+
     let cluster = context
         .update_object::<Cluster>(CLUSTER_NAME, |tx| {
             let mut cluster = stored_cluster(tx.view())?.clone();
@@ -32,12 +34,14 @@ pub async fn rotate(
                 Some(root) => root.clone(),
                 None => Root::generate(&id, now).map_err(internal_error)?,
             };
+
             root_rotation::start(&mut cluster, &new_root, now)?;
             context.set_expected_version(tx.view(), &mut cluster, request.version);
             tx.update(cluster)?;
             Ok(id)
         })
         .await?;
+
     Ok(RotateRootCaResponse { cluster: Some(redact::cluster(cluster, context.client.as_ref())) })
 }
 

@@ -41,23 +41,27 @@ pub async fn apply(context: &ControlContext, change: Change) -> Result<ApplyResu
             apply_batch(context, changes.collect::<Result<_, _>>()?).await
         }
         Change::NodeDown(reference) => {
-            let id = context.write(|tx| {
-                let mut node = tx.view().resolve::<Node>(&reference)?.clone();
-                let id = node.id.clone();
-                let now = Some(time::timestamp(context.clock.now()));
-                let status = node.status.get_or_insert_default();
-                status.since = now;
-                status.set_state(NodeState::NodeDown);
-                tx.update(node)?;
-                Ok(id)
-            });
-            Ok(Affected::Node(id.await?).into())
+            let id = context
+                .write(|tx| {
+                    let mut node = tx.view().resolve::<Node>(&reference)?.clone();
+                    let id = node.id.clone();
+
+                    let status = node.status.get_or_insert_default();
+                    status.since = Some(time::timestamp(context.clock.now()));
+                    status.set_state(NodeState::NodeDown);
+                    tx.update(node)?;
+                    Ok(id)
+                })
+                .await?;
+            Ok(Affected::Node(id).into())
         }
         Change::ApplyStack(request) => {
-            Ok(stack_result(context, &before, stack::simulate(context, request).await?.result))
+            let result = stack::simulate(context, request).await?.result;
+            Ok(stack_result(context, &before, result))
         }
         Change::RollbackStack(request) => {
-            Ok(stack_result(context, &before, stack::roll_back(context, request).await?.result))
+            let result = stack::roll_back(context, request).await?.result;
+            Ok(stack_result(context, &before, result))
         }
         Change::CreateService(_) | Change::UpdateService(_) => {
             apply_batch(context, vec![change]).await
@@ -85,6 +89,7 @@ async fn apply_batch(
             }
         }
     }
+
     let changed = service::batch_update(context, batch).await?.services;
     Ok(Affected::Services(changed.into_iter().map(|service| service.id).collect()).into())
 }

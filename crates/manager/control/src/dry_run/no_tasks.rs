@@ -4,6 +4,7 @@ use swarm_api::Service;
 use swarm_orchestrator::cron::CronSchedule;
 use swarm_raft_store::View;
 
+/// Returns the reason as a message for the user. `now` is in nanoseconds since the Unix epoch.
 pub fn reason(view: &View, service: &Service, now: i64) -> String {
     let cron = service.schedule().and_then(|schedule| CronSchedule::parse(schedule).ok());
     if let Some(cron) = cron
@@ -11,15 +12,18 @@ pub fn reason(view: &View, service: &Service, now: i64) -> String {
     {
         return format!("next run is at {}", cron.format_time(next));
     }
-    let no_eligible_node =
-        || !swarm_orchestrator::explain(view, service, None, now).iter().any(|fit| fit.rank > 0);
+
     if service.is_sleeping() {
         "the service is sleeping until its route receives a request".into()
     } else if service.replicas() == Some(0) {
         "the service is scaled to 0 replicas".into()
-    } else if service.is_global() && no_eligible_node() {
+    } else if service.is_global() && !has_eligible_node(view, service, now) {
         "no available node satisfies the placement constraints".into()
     } else {
         "no tasks have been created yet".into()
     }
+}
+
+fn has_eligible_node(view: &View, service: &Service, now: i64) -> bool {
+    swarm_orchestrator::explain(view, service, None, now).iter().any(|fit| fit.rank > 0)
 }

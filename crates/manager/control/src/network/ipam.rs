@@ -3,7 +3,7 @@
 //! Subnets of two networks may overlap unless a container could attach to both. No subnet may overlap with the ingress
 //! network, and the networks of a service may not overlap with each other.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use swarm_access::error::ApiError;
@@ -25,159 +25,215 @@ const MIN_INGRESS_PREFIX_LEN: u8 = 16;
 /// Maximum number of ingress addresses. Two of the 65,536 values are reserved.
 const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 
+/// Why the subnets of a network spec are rejected.
+#[derive(Debug, thiserror::Error)]
+enum SubnetError {
+    #[error("too many subnets: {0}, the limit is {MAX_SUBNETS}")]
+    TooMany(usize),
+    #[error("every ip-range or gateway must have a corresponding subnet")]
+    Missing,
+    #[error("subnet {0} is not valid")]
+    Invalid(String),
+    #[error("multiple overlapping subnet configuration is not supported")]
+    Overlapping,
+    #[error("{0} has host bits set, did you mean {trunc}", trunc = .0.trunc())]
+    HostBitsSet(IpNet),
+    #[error("{field} {value} is not valid or not in {subnet}")]
+    NotInSubnet { field: &'static str, value: String, subnet: IpNet },
+
+    #[error("subnet {0} is too small, /{MAX_PREFIX_LEN} is the smallest")]
+    Ipv4TooSmall(Ipv4Net),
+    #[error("gateway {gateway}: a network has a single gateway, which must be in subnet {first}")]
+    SecondGateway { gateway: String, first: Ipv4Net },
+    #[error("subnet {0} is too large, /{MIN_INGRESS_PREFIX_LEN} is the largest")]
+    IngressSubnetTooLarge(Ipv4Net),
+    #[error("subnets contain more than {MAX_INGRESS_ADDRESSES} addresses in total")]
+    TooManyIngressAddresses,
+
+    #[error("subnet {0} requires IPv6: create the network with --ipv6")]
+    Ipv6Disabled(Ipv6Net),
+    #[error(
+        "subnet {0} is too small, /{MAX_IPV6_PREFIX_LEN} is the smallest: IPv6 addresses embed \
+         the IPv4 address"
+    )]
+    Ipv6TooSmall(Ipv6Net),
+    #[error("ip-range {0} is not supported: IPv6 addresses are derived from IPv4 addresses")]
+    Ipv6Range(String),
+    #[error("only one IPv6 subnet is supported, got {0}")]
+    SeveralIpv6Subnets(usize),
+
+    #[error("subnet {0} can only be expanded: its addresses are in use")]
+    Shrunk(Ipv4Net),
+    #[error("gateway {gateway} must be in the first subnet, got {first}")]
+    GatewayNotInFirstSubnet { gateway: Ipv4Addr, first: Ipv4Net },
+    #[error("gateway {requested} cannot replace {current}")]
+    GatewayChanged { requested: IpAddr, current: String },
+    #[error("the IPv6 subnet cannot be changed")]
+    Ipv6SubnetChanged,
+}
+
+impl SubnetError {
+    fn for_network(self, name: &str) -> ApiError {
+        ApiError::Invalid(format!("network {name}: {self}"))
+    }
+}
+
 /// Validates the subnets in `spec`. Errors include the invalid value.
 pub fn check(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
-    let invalid = |message: String| ApiError::Invalid(format!("network {name}: {message}"));
+    check_subnets(spec).map_err(|error| error.for_network(name))
+}
+
+fn check_subnets(spec: &NetworkSpec) -> Result<(), SubnetError> {
     if spec.ipam.len() > MAX_SUBNETS {
-        let count = spec.ipam.len();
-        return Err(invalid(format!("too many subnets: {count}, the limit is {MAX_SUBNETS}")));
+        return Err(SubnetError::TooMany(spec.ipam.len()));
     }
+
     let mut ipv4_subnets: Vec<Ipv4Net> = Vec::new();
     let mut ipv6_count = 0;
     for config in &spec.ipam {
         if config.subnet.is_empty() {
-            return Err(invalid(
-                "every ip-range or gateway must have a corresponding subnet".into(),
-            ));
+            return Err(SubnetError::Missing);
         }
+
         match config.subnet.parse::<IpNet>() {
             Ok(IpNet::V4(subnet)) => {
-                check_ipv4(config, subnet, ipv4_subnets.first()).map_err(invalid)?;
+                check_ipv4(config, subnet, ipv4_subnets.first())?;
                 if ipv4_subnets.iter().any(|other| subnets_overlap(other, &subnet)) {
-                    let message = "multiple overlapping subnet configuration is not supported";
-                    return Err(invalid(message.into()));
+                    return Err(SubnetError::Overlapping);
                 }
                 ipv4_subnets.push(subnet);
             }
             Ok(IpNet::V6(subnet)) if spec.ipv6 => {
-                check_ipv6(config, subnet).map_err(invalid)?;
+                check_ipv6(config, subnet)?;
                 ipv6_count += 1;
             }
-            Ok(IpNet::V6(subnet)) => {
-                return Err(invalid(format!(
-                    "subnet {subnet} requires IPv6: create the network with --ipv6"
-                )));
-            }
-            Err(_) => return Err(invalid(format!("subnet {} is not valid", config.subnet))),
+            Ok(IpNet::V6(subnet)) => return Err(SubnetError::Ipv6Disabled(subnet)),
+            Err(_) => return Err(SubnetError::Invalid(config.subnet.clone())),
         }
     }
-    let oversized =
-        ipv4_subnets.iter().find(|net| spec.ingress && net.prefix_len() < MIN_INGRESS_PREFIX_LEN);
-    if let Some(net) = oversized {
-        return Err(invalid(format!(
-            "subnet {net} is too large, /{MIN_INGRESS_PREFIX_LEN} is the largest"
-        )));
+
+    if spec.ingress {
+        check_ingress_size(&ipv4_subnets)?;
     }
-    let sizes = ipv4_subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len()));
-    if spec.ingress && ipv4_subnets.len() > 1 && sizes.sum::<u64>() > MAX_INGRESS_ADDRESSES {
-        let message =
-            format!("subnets contain more than {MAX_INGRESS_ADDRESSES} addresses in total");
-        return Err(invalid(message));
+    if ipv6_count > 1 {
+        return Err(SubnetError::SeveralIpv6Subnets(ipv6_count));
     }
-    match ipv6_count {
-        0 | 1 => Ok(()),
-        n => Err(invalid(format!("only one IPv6 subnet is supported, got {n}"))),
-    }
+    Ok(())
 }
 
-fn check_ipv4(config: &IpamConfig, subnet: Ipv4Net, first: Option<&Ipv4Net>) -> Result<(), String> {
+fn check_ingress_size(subnets: &[Ipv4Net]) -> Result<(), SubnetError> {
+    if let Some(subnet) = subnets.iter().find(|net| net.prefix_len() < MIN_INGRESS_PREFIX_LEN) {
+        return Err(SubnetError::IngressSubnetTooLarge(*subnet));
+    }
+
+    let addresses: u64 = subnets.iter().map(|net| 1_u64 << (32 - net.prefix_len())).sum();
+    if subnets.len() > 1 && addresses > MAX_INGRESS_ADDRESSES {
+        return Err(SubnetError::TooManyIngressAddresses);
+    }
+    Ok(())
+}
+
+/// Validates one IPv4 subnet. `first` is the network's first subnet, or `None` if that is `subnet`.
+fn check_ipv4(
+    config: &IpamConfig,
+    subnet: Ipv4Net,
+    first: Option<&Ipv4Net>,
+) -> Result<(), SubnetError> {
     if subnet.prefix_len() > MAX_PREFIX_LEN {
-        return Err(format!("subnet {subnet} is too small, /{MAX_PREFIX_LEN} is the smallest"));
+        return Err(SubnetError::Ipv4TooSmall(subnet));
     }
     if subnet.addr() != subnet.network() {
-        return Err(format!("{subnet} has host bits set, did you mean {}", subnet.trunc()));
+        return Err(SubnetError::HostBitsSet(subnet.into()));
     }
-    let in_subnet = |value: &str| value.parse::<Ipv4Addr>().is_ok_and(|a| subnet.contains(&a));
-    check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
-    if let Some(first) = first.filter(|_| !config.gateway.is_empty()) {
-        let gateway = &config.gateway;
-        return Err(format!(
-            "gateway {gateway}: a network has a single gateway, which must be in subnet {first}"
-        ));
+
+    check_address("gateway", &config.gateway, subnet.into())?;
+    if let Some(&first) = first
+        && !config.gateway.is_empty()
+    {
+        return Err(SubnetError::SecondGateway { gateway: config.gateway.clone(), first });
     }
-    check_in_subnet("ip-range", &config.ip_range, subnet.into(), |value| {
-        value.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range))
-    })?;
-    config
-        .reserved
-        .values()
-        .try_for_each(|a| check_in_subnet("aux-address", a, subnet.into(), in_subnet))
+
+    let range = &config.ip_range;
+    if !range.is_empty() && !range.parse::<Ipv4Net>().is_ok_and(|range| subnet.contains(&range)) {
+        return Err(SubnetError::NotInSubnet {
+            field: "ip-range",
+            value: range.clone(),
+            subnet: subnet.into(),
+        });
+    }
+
+    for address in config.reserved.values() {
+        check_address("aux-address", address, subnet.into())?;
+    }
+    Ok(())
 }
 
-fn check_ipv6(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), String> {
+fn check_ipv6(config: &IpamConfig, subnet: Ipv6Net) -> Result<(), SubnetError> {
     if subnet.prefix_len() > MAX_IPV6_PREFIX_LEN {
-        return Err(format!(
-            "subnet {subnet} is too small, /{MAX_IPV6_PREFIX_LEN} is the smallest: IPv6 \
-             addresses embed the IPv4 address"
-        ));
+        return Err(SubnetError::Ipv6TooSmall(subnet));
     }
     if subnet.addr() != subnet.network() {
-        return Err(format!("{subnet} has host bits set, did you mean {}", subnet.trunc()));
+        return Err(SubnetError::HostBitsSet(subnet.into()));
     }
     if !config.ip_range.is_empty() {
-        let range = &config.ip_range;
-        return Err(format!(
-            "ip-range {range} is not supported: IPv6 addresses are derived from IPv4 addresses"
-        ));
+        return Err(SubnetError::Ipv6Range(config.ip_range.clone()));
     }
-    let in_subnet = |value: &str| value.parse::<Ipv6Addr>().is_ok_and(|a| subnet.contains(&a));
-    check_in_subnet("gateway", &config.gateway, subnet.into(), in_subnet)?;
-    config
-        .reserved
-        .values()
-        .try_for_each(|a| check_in_subnet("aux-address", a, subnet.into(), in_subnet))
+
+    check_address("gateway", &config.gateway, subnet.into())?;
+    for address in config.reserved.values() {
+        check_address("aux-address", address, subnet.into())?;
+    }
+    Ok(())
 }
 
-fn check_in_subnet(
-    field: &str,
-    value: &str,
-    subnet: IpNet,
-    in_subnet: impl Fn(&str) -> bool,
-) -> Result<(), String> {
-    if value.is_empty() || in_subnet(value) {
-        Ok(())
-    } else {
-        Err(format!("{field} {value} is not valid or not in {subnet}"))
+/// Checks that `value` is empty or an address in `subnet`.
+fn check_address(field: &'static str, value: &str, subnet: IpNet) -> Result<(), SubnetError> {
+    if value.is_empty() || value.parse::<IpAddr>().is_ok_and(|address| subnet.contains(&address)) {
+        return Ok(());
     }
+    Err(SubnetError::NotInSubnet { field, value: value.to_owned(), subnet })
 }
 
 /// Rejects an update that would exclude any of the network's current addresses.
 pub fn check_not_shrinking(network: &Network, new_spec: &NetworkSpec) -> Result<(), ApiError> {
-    let name = network.name();
-    let invalid = |message: String| Err(ApiError::Invalid(format!("network {name}: {message}")));
+    check_expansion(network, new_spec).map_err(|error| error.for_network(network.name()))
+}
+
+fn check_expansion(network: &Network, new_spec: &NetworkSpec) -> Result<(), SubnetError> {
     let requested =
         Network { spec: Some(new_spec.clone()), ..Network::default() }.configured_subnets();
+    // If neither spec names an IPv4 subnet, the network keeps those that the allocator assigned.
     if requested.is_empty() && network.configured_subnets().is_empty() {
         return Ok(());
     }
+
     for current in network.subnets() {
         if !requested.iter().any(|subnet| subnet.contains(&current)) {
-            return invalid(format!(
-                "subnet {current} can only be expanded: its addresses are in use"
-            ));
+            return Err(SubnetError::Shrunk(current));
         }
     }
-    let current_gateway = network.gateway.parse::<Ipv4Addr>();
-    let first = requested.first();
-    if let (Ok(gateway), Some(first)) = (current_gateway, first)
+
+    if let Ok(gateway) = network.gateway.parse::<Ipv4Addr>()
+        && let Some(&first) = requested.first()
         && !first.contains(&gateway)
     {
-        return invalid(format!("gateway {gateway} must be in the first subnet, got {first}"));
+        return Err(SubnetError::GatewayNotInFirstSubnet { gateway, first });
     }
-    let gateways = new_spec.ipam.iter().filter_map(|c| c.gateway.parse::<IpAddr>().ok());
-    let current = [&network.gateway, &network.gateway6];
-    for gateway in gateways {
-        if current.iter().all(|current| current.parse() != Ok(gateway)) {
-            return invalid(format!("gateway {gateway} cannot replace {}", current[0]));
+    for config in &new_spec.ipam {
+        let Ok(gateway) = config.gateway.parse::<IpAddr>() else { continue };
+        if network.gateway.parse() != Ok(gateway) && network.gateway6.parse() != Ok(gateway) {
+            return Err(SubnetError::GatewayChanged {
+                requested: gateway,
+                current: network.gateway.clone(),
+            });
         }
     }
-    let ipv6_subnet =
-        |spec: &NetworkSpec| spec.ipam.iter().find_map(|c| c.subnet.parse::<Ipv6Net>().ok());
-    if ipv6_subnet(new_spec).is_none_or(|subnet| network.ipv6_subnet() == Some(subnet)) {
-        Ok(())
-    } else {
-        invalid("the IPv6 subnet cannot be changed".into())
+
+    let ipv6_subnet = new_spec.ipam.iter().find_map(|config| config.subnet.parse::<Ipv6Net>().ok());
+    if ipv6_subnet.is_some() && ipv6_subnet != network.ipv6_subnet() {
+        return Err(SubnetError::Ipv6SubnetChanged);
     }
+    Ok(())
 }
 
 /// Returns the first of `candidates` that overlaps with `network`, along with both subnets.
@@ -185,17 +241,25 @@ pub fn find_overlap<'a>(
     network: &Network,
     candidates: impl Iterator<Item = &'a Network>,
 ) -> Option<(&'a Network, IpNet, IpNet)> {
-    let (subnets, ipv6) = (network.claimed_subnets(), network.ipv6_subnet());
-    candidates.filter(|other| other.id != network.id).find_map(|other| {
+    let subnets = network.claimed_subnets();
+    let ipv6_subnet = network.ipv6_subnet();
+
+    for other in candidates.filter(|other| other.id != network.id) {
         let other_subnets = other.claimed_subnets();
-        let pairs = subnets.iter().flat_map(|a| other_subnets.iter().map(move |b| (*a, *b)));
-        let ipv4_overlap = pairs.into_iter().find(|(a, b)| subnets_overlap(a, b));
-        let ipv6_overlap =
-            ipv6.zip(other.ipv6_subnet()).filter(|(a, b)| a.contains(b) || b.contains(a));
-        let ipv4_overlap = ipv4_overlap.map(|(a, b)| (IpNet::from(a), IpNet::from(b)));
-        let (a, b) = ipv4_overlap.or_else(|| ipv6_overlap.map(|(a, b)| (a.into(), b.into())))?;
-        Some((other, a, b))
-    })
+        for ours in &subnets {
+            if let Some(theirs) = other_subnets.iter().find(|theirs| subnets_overlap(ours, theirs))
+            {
+                return Some((other, IpNet::V4(*ours), IpNet::V4(*theirs)));
+            }
+        }
+
+        if let (Some(ours), Some(theirs)) = (ipv6_subnet, other.ipv6_subnet())
+            && (ours.contains(&theirs) || theirs.contains(&ours))
+        {
+            return Some((other, IpNet::V6(ours), IpNet::V6(theirs)));
+        }
+    }
+    None
 }
 
 /// Rejects overlaps with the ingress network, to which any service may later attach.
@@ -226,6 +290,7 @@ pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiE
             )));
         }
     }
+
     for task in in_use::connected_tasks(view, &network.id) {
         let networks = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
         if let Some((other, subnet, other_subnet)) = find_overlap(network, networks) {
@@ -238,6 +303,7 @@ pub fn check_attached_overlap(view: &View, network: &Network) -> Result<(), ApiE
             )));
         }
     }
+
     for (node, attachment) in in_use::attached_containers(view, &network.id) {
         let attachments = node
             .container_attachments
@@ -265,15 +331,19 @@ fn service_networks<'a>(view: &'a View, service: &'a Service) -> impl Iterator<I
 
 /// Returns warnings about overlapping networks and host routes.
 pub fn warnings(view: &View, network: &Network) -> Vec<String> {
-    let overlaps = view.all::<Network>().filter_map(|o| find_overlap(network, std::iter::once(o)));
-    let overlaps = overlaps.map(|(other, subnet, other_subnet)| {
-        format!(
-            "subnet {subnet} overlaps with subnet {other_subnet} of network {}: a service \
-             cannot attach to both",
-            other.name()
-        )
-    });
-    overlaps.chain(host_route_warnings(view, network)).collect()
+    let mut warnings = Vec::new();
+    for other in view.all::<Network>() {
+        if let Some((_, subnet, other_subnet)) = find_overlap(network, std::iter::once(other)) {
+            warnings.push(format!(
+                "subnet {subnet} overlaps with subnet {other_subnet} of network {}: a service \
+                 cannot attach to both",
+                other.name()
+            ));
+        }
+    }
+
+    warnings.extend(host_route_warnings(view, network));
+    warnings
 }
 
 /// Returns warnings for host routes that overlap with the network. LAN networks intentionally share the hosts' subnet.
@@ -281,13 +351,15 @@ fn host_route_warnings(view: &View, network: &Network) -> Vec<String> {
     if network.driver().is_lan() {
         return Vec::new();
     }
+
     let mut warnings = Vec::new();
     for subnet in network.configured_subnets() {
-        let overlapping_route =
-            |node: &Node| host_routes(node).find(|route| subnets_overlap(route, &subnet));
-        let mut overlaps =
-            view.all::<Node>().filter_map(|node| Some((node, overlapping_route(node)?)));
+        let mut overlaps = view.all::<Node>().filter_map(|node| {
+            let route = host_routes(node).find(|route| subnets_overlap(route, &subnet))?;
+            Some((node, route))
+        });
         let Some((node, route)) = overlaps.next() else { continue };
+
         let suffix = match overlaps.count() {
             0 => String::new(),
             more => format!(" (and {more} more)"),

@@ -20,18 +20,19 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
         let message = format!("network {name}: the ingress network must be overlay, not {kind}");
         return Err(ApiError::Invalid(message));
     }
+
     for (key, value) in &spec.driver_opts {
         match (driver, key.as_str(), value.as_str()) {
             (Driver::Bridge, "mtu" | DOCKER_MTU_OPTION, value) => check_mtu(name, spec, value)?,
             (_, PARENT_OPTION, value) if driver.is_lan() => check_parent_interface(name, value)?,
             (Driver::Macvlan, MACVLAN_MODE_OPTION, value) => {
-                check_choice(name, (key, value), &["bridge", "private", "vepa", "passthru"])?;
+                check_choice(name, key, value, &["bridge", "private", "vepa", "passthru"])?;
             }
             (Driver::Ipvlan, IPVLAN_MODE_OPTION, value) => {
-                check_choice(name, (key, value), &["l2", "l3", "l3s"])?;
+                check_choice(name, key, value, &["l2", "l3", "l3s"])?;
             }
             (Driver::Ipvlan, "ipvlan_flag", value) => {
-                check_choice(name, (key, value), &["bridge", "private", "vepa"])?;
+                check_choice(name, key, value, &["bridge", "private", "vepa"])?;
             }
             _ => {
                 let message =
@@ -40,14 +41,11 @@ pub fn check(name: &str, spec: &NetworkSpec, driver: Driver) -> Result<(), ApiEr
             }
         }
     }
+
     if driver.is_lan() { check_lan(name, spec) } else { Ok(()) }
 }
 
-fn check_choice(
-    name: &str,
-    (key, value): (&String, &str),
-    choices: &[&str],
-) -> Result<(), ApiError> {
+fn check_choice(name: &str, key: &str, value: &str, choices: &[&str]) -> Result<(), ApiError> {
     if choices.contains(&value) {
         return Ok(());
     }
@@ -58,9 +56,11 @@ fn check_choice(
 }
 
 fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
-    let is_valid = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%');
+    let has_valid_characters =
+        link.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%'));
     let is_reserved = matches!(link, "lo" | "." | "..");
-    if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && link.chars().all(is_valid) && !is_reserved {
+
+    if (1..=MAX_LINK_NAME_LEN).contains(&link.len()) && has_valid_characters && !is_reserved {
         Ok(())
     } else {
         Err(ApiError::Invalid(format!(
@@ -72,17 +72,16 @@ fn check_parent_interface(name: &str, link: &str) -> Result<(), ApiError> {
 /// Validates a macvlan or ipvlan spec. With a parent, the user must specify the subnet and range because free addresses
 /// on the host network cannot be detected.
 fn check_lan(name: &str, spec: &NetworkSpec) -> Result<(), ApiError> {
-    let missing = |requirement: &str| {
-        Err(ApiError::Invalid(format!("network {name}: {} requires {requirement}", spec.driver)))
-    };
     // Without a gateway, a network can have several subnets.
     let is_routed = spec.driver_opts.get(IPVLAN_MODE_OPTION).is_some_and(|mode| mode != "l2");
     let ipv4_subnets = spec.ipam.iter().filter(|config| config.subnet.parse::<Ipv6Net>().is_err());
-    match ipv4_subnets.count() {
+
+    let requirement = match ipv4_subnets.count() {
         0 if spec.driver_opts.contains_key(PARENT_OPTION) => {
-            missing("--subnet, and --ip-range if other devices share the subnet")
+            "--subnet, and --ip-range if other devices share the subnet"
         }
-        2.. if !is_routed => missing("exactly one IPv4 --subnet in swarm scope"),
-        _ => Ok(()),
-    }
+        2.. if !is_routed => "exactly one IPv4 --subnet in swarm scope",
+        _ => return Ok(()),
+    };
+    Err(ApiError::Invalid(format!("network {name}: {} requires {requirement}", spec.driver)))
 }

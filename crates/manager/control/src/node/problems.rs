@@ -5,6 +5,7 @@ use swarm_problem::node::NODE_DOWN;
 use swarm_problem::{Check, Kind, Object, Report};
 use swarm_raft_store::View;
 
+/// Reports each node that is down, with the message of its status.
 pub struct DownNodes;
 
 impl Check<View> for DownNodes {

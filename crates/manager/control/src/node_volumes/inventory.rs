@@ -23,12 +23,18 @@ pub(super) fn sanitize(stored: &[LocalVolume], reported: &[LocalVolume]) -> Vec<
     let mut valid: Vec<&LocalVolume> = reported.iter().filter(|volume| is_valid(volume)).collect();
     valid.sort_by_key(|volume| &volume.name);
     valid.dedup_by(|a, b| a.name == b.name);
-    let settle = |volume: &LocalVolume| {
-        let index = stored.binary_search_by_key(&&volume.name, |stored| &stored.name);
-        let stored_size = index.map_or(0, |index| stored[index].size_bytes);
-        LocalVolume { size_bytes: settle_size(stored_size, volume.size_bytes), ..volume.clone() }
-    };
-    valid.into_iter().take(MAX_LOCAL_VOLUMES).map(settle).collect()
+    valid.truncate(MAX_LOCAL_VOLUMES);
+
+    let mut inventory = Vec::with_capacity(valid.len());
+    for volume in valid {
+        let stored_size = match stored.binary_search_by(|stored| stored.name.cmp(&volume.name)) {
+            Ok(index) => stored[index].size_bytes,
+            Err(_) => 0,
+        };
+        let size_bytes = settle_size(stored_size, volume.size_bytes);
+        inventory.push(LocalVolume { size_bytes, ..volume.clone() });
+    }
+    inventory
 }
 
 fn is_valid(volume: &LocalVolume) -> bool {

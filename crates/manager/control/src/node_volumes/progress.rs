@@ -20,27 +20,40 @@ pub(super) fn accept(
     now: i64,
 ) -> Option<VolumeProgress> {
     let operation = volume.operation.as_ref().filter(|op| op.id == report.operation_id)?;
-    let (reported, stored) = (report.progress.as_ref()?, operation.stage());
+    let reported = report.progress.as_ref()?;
     let stage = reported.stage();
+    let stored_stage = operation.stage();
+    let is_unfinished = stored_stage < VolumeStage::Finished;
+
+    // Apart from the node that executes the operation, only the source of a move may report, and
+    // only a failure. Once the destination has all the data, the source is no longer needed.
     if operation.node_id != node_id {
         let is_source = operation.kind() == VolumeOperationKind::Move && volume.node_id == node_id;
-        // Once the destination has all the data, the source is no longer needed.
-        let fails = is_source && stage == VolumeStage::Failed && stored < VolumeStage::Finished;
-        let progress = operation.progress.clone().unwrap_or_default();
-        let error = sanitize_error(&reported.error);
-        return fails.then(|| VolumeProgress { stage: stage.into(), error, ..progress });
+        if is_source && stage == VolumeStage::Failed && is_unfinished {
+            return Some(VolumeProgress {
+                stage: stage.into(),
+                error: sanitize_error(&reported.error),
+                ..operation.progress.clone().unwrap_or_default()
+            });
+        }
+        return None;
     }
+
     // A copy cannot be complete while tasks may still write to the volume.
     let is_premature = stage == VolumeStage::Finished
         && operation.kind().creates_generation()
         && operation.phase() != VolumePhase::Finalizing;
-    let is_update = stage == stored && stored < VolumeStage::Finished && is_due(volume, now);
-    ((stage > stored && !is_premature) || is_update).then(|| sanitize(reported, now))
+    let advances_stage = stage > stored_stage && !is_premature;
+    let updates_stage = stage == stored_stage && is_unfinished && is_due(volume, now);
+
+    (advances_stage || updates_stage).then(|| sanitize(reported, now))
 }
 
+/// Returns whether the last write is `PROGRESS_INTERVAL` old, or lies in the future.
 fn is_due(volume: &Volume, now: i64) -> bool {
     let updated_at = volume.meta().and_then(|meta| meta.updated_at.as_ref()).map_or(0, to_nanos);
-    !(0..nanos(PROGRESS_INTERVAL)).contains(&now.saturating_sub(updated_at))
+    let elapsed = now.saturating_sub(updated_at);
+    elapsed < 0 || elapsed >= nanos(PROGRESS_INTERVAL)
 }
 
 fn sanitize(progress: &VolumeProgress, now: i64) -> VolumeProgress {

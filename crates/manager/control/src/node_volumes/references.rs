@@ -12,29 +12,38 @@ use crate::volume::users::VolumeUsers;
 
 /// Returns a referring service for each listed volume and image that has one.
 pub(super) fn find(view: &View, request: FindReferencesRequest) -> FindReferencesResponse {
+    let mut response = FindReferencesResponse::default();
+
     let users = VolumeUsers::new(view);
-    let volumes =
-        request.volumes.into_iter().filter(|volume| name::validate_volume(volume).is_ok());
-    let volumes = volumes.filter_map(|volume| {
-        let service = users.of(&volume).first()?.name().to_owned();
-        Some((volume, service))
-    });
+    for volume in request.volumes {
+        if name::validate_volume(&volume).is_ok()
+            && let Some(service) = users.of(&volume).first().copied()
+        {
+            response.volumes.insert(volume, service.name().to_owned());
+        }
+    }
+
     let services_by_image = services_by_image(view);
-    let images = request.images.into_iter().filter_map(|image| {
-        let service = image_keys(&image).iter().find_map(|key| services_by_image.get(key))?;
-        Some((image, (*service).to_owned()))
-    });
-    FindReferencesResponse { volumes: volumes.collect(), images: images.collect() }
+    for image in request.images {
+        if let Some(&service) = image_keys(&image).iter().find_map(|key| services_by_image.get(key))
+        {
+            response.images.insert(image, service.to_owned());
+        }
+    }
+
+    response
 }
 
 /// Returns service names by the keys of their images. A rollback needs the image of the previous spec.
 fn services_by_image(view: &View) -> BTreeMap<String, &str> {
     let mut services = BTreeMap::new();
     for service in view.all::<Service>() {
-        let specs = service.spec.iter().chain(&service.previous_spec);
-        let images = specs.filter_map(|spec| spec.container()).flat_map(|c| c.images());
-        let keys = images.flat_map(image_keys);
-        services.extend(keys.map(|key| (key, service.name())));
+        for spec in service.spec.iter().chain(&service.previous_spec) {
+            let Some(container) = spec.container() else { continue };
+            for key in container.images().flat_map(image_keys) {
+                services.insert(key, service.name());
+            }
+        }
     }
     services
 }
@@ -45,8 +54,13 @@ fn image_keys(image: &str) -> Vec<String> {
     if is_image_id(id) {
         return vec![id.to_owned()];
     }
+
     let Ok(reference) = ImageRef::parse(image) else { return Vec::new() };
-    let tagged = reference.tag.as_ref().map(|_| reference.tagged_name());
+    let mut keys = Vec::new();
+    if reference.tag.is_some() {
+        keys.push(reference.tagged_name());
+    }
     // A digest identifies the content in any repository.
-    tagged.into_iter().chain(reference.digest).collect()
+    keys.extend(reference.digest);
+    keys
 }

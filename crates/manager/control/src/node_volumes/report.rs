@@ -30,17 +30,27 @@ pub fn apply_report(
     if tx.view().get::<Node>(node_id).is_none() {
         return Err(ApiError::NodeRemoved(node_id.to_owned()));
     }
-    let (budget, outcome) = (CommitBudget::new(), Outcome::Complete);
-    let mut writer = Writer { tx, node_id, acquire, budget, outcome };
+
+    let mut writer =
+        Writer { tx, node_id, acquire, budget: CommitBudget::new(), outcome: Outcome::Complete };
     for report in &request.operations {
         let Some(volume) = writer.tx.view().get::<Volume>(&report.volume_id) else { continue };
         let Some(progress) = progress::accept(volume, node_id, report, now) else { continue };
+
         let mut volume = volume.clone();
-        volume.operation.iter_mut().for_each(|op| op.progress = Some(progress.clone()));
+        if let Some(operation) = &mut volume.operation {
+            operation.progress = Some(progress);
+        }
         writer.update_volume(volume)?;
     }
-    request.copies.iter().try_for_each(|report| writer.record_copy(report))?;
-    request.inventory.iter().try_for_each(|inventory| writer.record_inventory(inventory))?;
+
+    for report in &request.copies {
+        writer.record_copy(report)?;
+    }
+    if let Some(inventory) = &request.inventory {
+        writer.record_inventory(inventory)?;
+    }
+
     Ok(writer.outcome)
 }
 
@@ -55,16 +65,22 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     fn record_copy(&mut self, report: &CopyReport) -> Result<(), ApiError> {
-        let stored = self.tx.view().get_including_deleted::<Volume>(&report.volume_id);
-        let is_involved = |volume: &&Volume| volume.involved_nodes().any(|id| id == self.node_id);
-        let Some(mut volume) = stored.filter(is_involved).cloned() else { return Ok(()) };
-        let copy = (self.node_id, report.generation);
-        let is_current = (volume.node_id.as_str(), volume.generation) == copy;
+        let Some(stored) = self.tx.view().get_including_deleted::<Volume>(&report.volume_id) else {
+            return Ok(());
+        };
+        if !stored.involved_nodes().any(|id| id == self.node_id) {
+            return Ok(());
+        }
+
+        let mut volume = stored.clone();
+        let is_current = volume.node_id == self.node_id && volume.generation == report.generation;
         match CopyState::try_from(report.state) {
             Ok(CopyState::Deleted) => {
-                volume
-                    .retained
-                    .retain(|r| !r.expired || (r.node_id.as_str(), r.generation) != copy);
+                volume.retained.retain(|copy| {
+                    let is_reported =
+                        copy.node_id == self.node_id && copy.generation == report.generation;
+                    !(is_reported && copy.expired)
+                });
             }
             Ok(CopyState::Missing) if is_current && volume.condition() != VolumeCondition::New => {
                 volume.set_condition(VolumeCondition::Missing);
@@ -80,11 +96,14 @@ impl Writer<'_> {
     fn mark_present(&mut self, volume: &mut Volume, size: Option<u64>) {
         let stored_size = volume.size_bytes;
         let size = size.map_or(stored_size, |size| inventory::settle_size(stored_size, size));
+
+        // A volume is new only once. The other changes can be repeated, so they are rate-limited.
         let is_allowed = match volume.condition() {
             VolumeCondition::New => true,
             VolumeCondition::Present => size != stored_size && self.acquire_write(),
             VolumeCondition::Missing => self.acquire_write(),
         };
+
         if is_allowed {
             volume.set_condition(VolumeCondition::Present);
             volume.size_bytes = size;
@@ -97,6 +116,7 @@ impl Writer<'_> {
         if volumes == node.volumes {
             return Ok(());
         }
+
         let node = Node { volumes, ..node.clone() };
         if self.acquire_write() && self.reserve(node.encoded_len()) {
             self.tx.update(node)?;

@@ -23,20 +23,34 @@ type NetworkDnsName = (String, String);
 pub fn update_scope(client: Option<&ApiClient>, before: Option<&Service>, after: &mut Service) {
     let old_spec = before.and_then(|before| before.spec.as_ref());
     let Some(spec) = &after.spec else { return };
-    if restricted_client(client).is_some() {
-        if !old_spec.is_some_and(|old_spec| only_scales_or_restarts(old_spec, spec)) {
-            let granted = before.map(granted_names).unwrap_or_default();
-            after.dns_scope = Some(build_scope(after, granted));
+
+    let granted = if restricted_client(client).is_some() {
+        if old_spec.is_some_and(|old_spec| only_scales_or_restarts(old_spec, spec)) {
+            return;
         }
-    } else if let Some(before) = before.filter(|before| before.dns_scope.is_some()) {
-        // Names from earlier revisions may have been set by an operator, so a rollback does not add grants.
-        let history = before.history.iter().filter_map(|revision| revision.spec.as_ref());
-        let earlier = history.chain(old_spec).chain(&before.previous_spec);
-        let (earlier, mut granted): (BTreeSet<NetworkDnsName>, _) =
-            (earlier.flat_map(declared_names).collect(), granted_names(before));
-        granted.extend(declared_names(spec).filter(|name| !earlier.contains(name)));
-        after.dns_scope = Some(build_scope(after, granted));
-    }
+        // An operator keeps the existing grants, but cannot add any.
+        before.map(granted_names).unwrap_or_default()
+    } else {
+        // An admin's change does not give a service a scope.
+        let Some(before) = before.filter(|before| before.dns_scope.is_some()) else { return };
+        let mut granted = granted_names(before);
+        granted.extend(newly_declared_names(before, spec));
+        granted
+    };
+
+    after.dns_scope = Some(build_scope(after, granted));
+}
+
+/// Returns the names in `spec` that no stored revision of the service declares.
+///
+/// If an admin rolls back to a revision that an operator wrote, the operator's aliases return.
+/// The admin did not choose them, so they must not become grants.
+fn newly_declared_names(service: &Service, spec: &ServiceSpec) -> Vec<NetworkDnsName> {
+    let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+    let earlier_specs = history.chain(&service.spec).chain(&service.previous_spec);
+    let earlier_names: BTreeSet<NetworkDnsName> = earlier_specs.flat_map(declared_names).collect();
+
+    declared_names(spec).filter(|name| !earlier_names.contains(name)).collect()
 }
 
 /// Restricts the DNS names of a task that an operator connects to a network, and gives the task's service a scope if it
@@ -49,9 +63,12 @@ pub fn restrict_task(
     if restricted_client(client).is_none() {
         return Ok(());
     }
+
     task.dns_scoped = true;
-    let service = tx.view().get::<Service>(&task.service_id);
-    if let Some(service) = service.filter(|service| service.dns_scope.is_none()) {
+
+    if let Some(service) = tx.view().get::<Service>(&task.service_id)
+        && service.dns_scope.is_none()
+    {
         let dns_scope = Some(build_scope(service, granted_names(service)));
         let scoped = Service { dns_scope, ..service.clone() };
         tx.update(scoped)?;
@@ -73,21 +90,29 @@ fn granted_names(service: &Service) -> BTreeSet<NetworkDnsName> {
 fn build_scope(service: &Service, granted: BTreeSet<NetworkDnsName>) -> DnsScope {
     let specs = service.spec.iter().chain(&service.previous_spec);
     let names: BTreeSet<NetworkDnsName> = specs.flat_map(declared_names).collect();
+
     let stack = stack_name(service);
-    // A name such as `shop_db_pg` could belong to stack `shop` or to a future stack `shop_db`. Creating a stack checks
-    // for this conflict with service names but not with aliases, so an alias counts as owned only if it has no further
-    // `_` or `.` after the prefix.
-    let is_owned = |name: &&String| {
-        stack::strip_prefix(name, stack).is_some_and(|rest| !rest.contains(['_', '.']))
-    };
-    let mut owned: BTreeSet<String> =
-        names.iter().map(|(_, n)| n).filter(is_owned).cloned().collect();
-    owned.extend(stack::strip_prefix(service.name(), stack).map(|_| normalize(service.name())));
-    let granted = granted.intersection(&names).cloned();
-    DnsScope {
-        owned: owned.into_iter().collect(),
-        granted: granted.map(|(network_id, name)| GrantedName { network_id, name }).collect(),
+    let mut owned = BTreeSet::new();
+    if stack::strip_prefix(service.name(), stack).is_some() {
+        owned.insert(normalize(service.name()));
     }
+
+    // A name such as `shop_db_pg` could belong to stack `shop` or to a future stack `shop_db`.
+    // Creating a stack checks for this conflict with service names but not with aliases, so an
+    // alias counts as owned only if it has no further `_` or `.` after the prefix.
+    for (_, name) in &names {
+        if stack::strip_prefix(name, stack).is_some_and(|rest| !rest.contains(['_', '.'])) {
+            owned.insert(name.clone());
+        }
+    }
+
+    // A grant ends when the service no longer declares the name.
+    let granted = granted
+        .intersection(&names)
+        .cloned()
+        .map(|(network_id, name)| GrantedName { network_id, name })
+        .collect();
+    DnsScope { owned: owned.into_iter().collect(), granted }
 }
 
 /// Returns the service name, aliases and literal hostname that a spec declares on each of its networks.
@@ -117,28 +142,22 @@ fn exported_names(service: &Service) -> BTreeSet<String> {
 /// Rejects a newly exported name that is also exported by a service in another stack, if either service owns the name
 /// through its stack prefix. The result does not depend on creation order.
 pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
-    let mut added: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
-    for (before, after) in tx.changes::<Service>() {
-        let Some(after) = after else { continue };
-        let old = before.map(exported_names).unwrap_or_default();
-        let names = exported_names(after).into_iter();
-        for name in names.filter(|name| name.contains('_') && !old.contains(name)) {
-            added.entry(name).or_default().push(after);
-        }
-    }
+    let added = newly_exported_names(tx);
     if added.is_empty() {
         return Ok(());
     }
+
+    // Only a service with a scope owns names, so a conflict needs a scope on at least one side.
     let any_added_is_scoped = added.values().flatten().any(|service| service.dns_scope.is_some());
-    let owns = |service: &Service, name: &String| owned_names(service).any(|owned| owned == name);
-    for other in tx.view().all::<Service>().filter(|s| any_added_is_scoped || s.dns_scope.is_some())
-    {
+    for other in tx.view().all::<Service>() {
+        if !any_added_is_scoped && other.dns_scope.is_none() {
+            continue;
+        }
+
         for name in exported_names(other) {
-            let conflicts = |service: &&&Service| {
-                stack_name(**service) != stack_name(other)
-                    && (owns(service, &name) || owns(other, &name))
-            };
-            if let Some(service) = added.get(&name).into_iter().flatten().find(conflicts) {
+            let Some(exporters) = added.get(&name) else { continue };
+            if let Some(service) = exporters.iter().find(|service| conflict(service, other, &name))
+            {
                 return Err(ApiError::AlreadyExists(format!(
                     "service {}: the DNS name {name} is used by service {} of another stack",
                     service.name(),
@@ -148,4 +167,27 @@ pub fn check_conflicts(tx: &Transaction) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// Returns the services that start to export each name. Names without `_` are omitted, because no
+/// stack can own them.
+fn newly_exported_names(tx: &Transaction) -> BTreeMap<String, Vec<&Service>> {
+    let mut added: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
+
+    for (before, after) in tx.changes::<Service>() {
+        let Some(after) = after else { continue };
+        let old_names = before.map(exported_names).unwrap_or_default();
+        for name in exported_names(after) {
+            if name.contains('_') && !old_names.contains(&name) {
+                added.entry(name).or_default().push(after);
+            }
+        }
+    }
+    added
+}
+
+/// Returns whether two services that both export `name` may not do so.
+fn conflict(service: &Service, other: &Service, name: &str) -> bool {
+    stack_name(service) != stack_name(other)
+        && owned_names(service).chain(owned_names(other)).any(|owned| owned == name)
 }

@@ -15,6 +15,11 @@ pub fn stack_name<T: Stored>(object: &T) -> &str {
     stack.map_or("", String::as_str)
 }
 
+/// Returns whether a write creates the object or changes its stack.
+pub(super) fn enters_stack<T: Stored>(before: Option<&T>, after: &T) -> bool {
+    before.is_none_or(|before| stack_name(before) != stack_name(after))
+}
+
 /// Returns the objects of kind `T` that belong to `stack`.
 pub fn members<'v, T: Stored>(view: &'v View, stack: &str) -> impl Iterator<Item = &'v T> {
     view.all::<T>().filter(move |object| stack_name(*object) == stack)
@@ -45,6 +50,7 @@ pub fn named_volumes(service: &Service) -> impl Iterator<Item = &Mount> {
 
 /// Named object or volume that belongs to a stack.
 struct StackMember<'a> {
+    /// ID of the object. For a volume, the ID of the service that mounts it.
     id: &'a str,
     stack: &'a str,
     noun: &'static str,
@@ -58,18 +64,20 @@ impl<'a> StackMember<'a> {
 
     /// Returns all services, networks, secrets, configs and mounted volumes.
     fn all(view: &'a View) -> impl Iterator<Item = Self> {
-        let services = view.all::<Service>().flat_map(|service| {
-            let volume = |mount: &'a Mount| Self {
-                noun: "volume",
-                name: &mount.source,
-                ..Self::from_object(service)
-            };
-            let volumes: Vec<Self> = named_volumes(service).map(volume).collect();
-            std::iter::once(Self::from_object(service)).chain(volumes)
-        });
+        let services = view.all::<Service>().flat_map(Self::service_and_volumes);
         let networks = view.all::<Network>().map(Self::from_object);
         let secrets = view.all::<Secret>().map(Self::from_object);
-        services.chain(networks).chain(secrets).chain(view.all::<Config>().map(Self::from_object))
+        let configs = view.all::<Config>().map(Self::from_object);
+        services.chain(networks).chain(secrets).chain(configs)
+    }
+
+    fn service_and_volumes(service: &'a Service) -> impl Iterator<Item = Self> {
+        let volumes = named_volumes(service).map(move |mount| Self {
+            noun: "volume",
+            name: &mount.source,
+            ..Self::from_object(service)
+        });
+        std::iter::once(Self::from_object(service)).chain(volumes)
     }
 }
 
@@ -79,28 +87,34 @@ pub struct Stacks<'a>(BTreeSet<&'a str>);
 impl<'a> Stacks<'a> {
     pub fn from_view(view: &'a View) -> Self {
         let mut stacks = assigned_stacks(view.cluster());
-        let quotas = view.cluster().into_iter().flat_map(|cluster| cluster.stack_quotas.keys());
-        stacks.extend(quotas.map(String::as_str));
+        if let Some(cluster) = view.cluster() {
+            stacks.extend(cluster.stack_quotas.keys().map(String::as_str));
+        }
         stacks.extend(followed_stacks(view));
         stacks.extend(view.all::<Service>().map(stack_name));
         stacks.extend(view.all::<Network>().map(stack_name));
         stacks.extend(view.all::<Secret>().map(stack_name));
         stacks.extend(view.all::<Config>().map(stack_name));
+
+        // Objects outside of stacks have the empty stack name.
         stacks.remove("");
         Self(stacks)
     }
 
     /// Returns the stacks whose names start with `STACK_`, such as `shop_db` for `shop`. Returns all stacks if `stack` is empty.
     pub fn nested_in(&self, stack: &str) -> impl Iterator<Item = &'a str> {
-        let is_nested =
-            move |other: &&str| stack.is_empty() || stack::strip_prefix(other, stack).is_some();
-        self.0.iter().copied().filter(is_nested)
+        self.0
+            .iter()
+            .copied()
+            .filter(move |other| stack.is_empty() || stack::strip_prefix(other, stack).is_some())
     }
 
     /// Rejects an object if its stack does not own its name.
     pub fn check_name<T: Stored>(&self, view: &View, object: &T) -> Result<(), ApiError> {
-        let (noun, name, stack) = (T::NOUN, object.name(), stack_name(object));
-        let deny = |reason: String| Err(ApiError::Denied(format!("{noun} {name}: {reason}")));
+        let name = object.name();
+        let stack = stack_name(object);
+        let deny = |reason: String| Err(ApiError::Denied(format!("{} {name}: {reason}", T::NOUN)));
+
         if stack.is_empty() {
             if is_reserved(view, name) {
                 return deny("the name is reserved for a system object or matches an ID".into());
@@ -112,6 +126,8 @@ impl<'a> Stacks<'a> {
                 return deny(format!("names in stack {stack} must start with {stack}_"));
             }
         }
+
+        // Stack `shop` may not create `shop_db_data` if there is a stack `shop_db`.
         match self.nested_in(stack).find(|other| stack::strip_prefix(name, other).is_some()) {
             Some(owner) => deny(format!("names that start with {owner}_ belong to stack {owner}")),
             None => Ok(()),
@@ -119,57 +135,79 @@ impl<'a> Stacks<'a> {
     }
 }
 
-/// Returns whether a name without a stack prefix could be mistaken for another object. Lookups prefer names to ID
-/// prefixes, and IDs never contain the underscore of a stack prefix.
+/// Returns whether a name without a stack prefix could be mistaken for another object.
+///
+/// Lookups prefer names to ID prefixes. An object that is named like the short ID of another one
+/// would therefore receive the requests that are meant for the other. Names in a stack are safe,
+/// because IDs contain no underscore.
 fn is_reserved(view: &View, name: &str) -> bool {
     let first_label = name.split('.').next().unwrap_or_default();
-    let mut ids = StackMember::all(view)
-        .map(|member| member.id)
-        .chain(view.all::<Task>().map(|task| task.id.as_str()));
-    let may_be_id =
-        name.len() >= id::SHORT_ID_LEN && name.bytes().all(|b| b.is_ascii_alphanumeric());
-    first_label.eq_ignore_ascii_case(stack::REGISTRY_NAME)
+    if first_label.eq_ignore_ascii_case(stack::REGISTRY_NAME)
         || first_label.to_ascii_lowercase().starts_with(stack::REGISTRY_CACHE_PREFIX)
-        || (may_be_id && ids.any(|id| id.starts_with(name)))
+    {
+        return true;
+    }
+
+    let may_be_id =
+        name.len() >= id::SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if !may_be_id {
+        return false;
+    }
+    StackMember::all(view).any(|member| member.id.starts_with(name))
+        || view.all::<Task>().any(|task| task.id.starts_with(name))
 }
 
-/// Rejects a new stack, such as `shop_db`, if an enclosing stack, such as `shop`, already has names with the new prefix
-/// and either stack has an operator. Otherwise the new stack would adopt a secret or volume created by the enclosing
-/// stack.
+/// Rejects a new stack that would take over names from an enclosing stack.
+///
+/// Suppose that stack `shop` has a secret `shop_db_password`. A new stack `shop_db` would own that
+/// name, because the longest prefix wins. This is rejected if either stack has an operator. A stack
+/// is new if the transaction gives it its first operator, or its first objects while it has none.
 pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     let view = tx.view();
-    let mut assigned_now = assigned_stacks(view.cluster());
-    assigned_now.extend(followed_stacks(view));
-    if assigned_now.is_empty() {
+    let mut operated = assigned_stacks(view.cluster());
+    operated.extend(followed_stacks(view));
+    if operated.is_empty() {
         return Ok(());
     }
-    let cluster_before = tx.changes::<Cluster>().next().map_or(view.cluster(), |(old, _)| old);
-    let mut assigned_before = assigned_stacks(cluster_before);
-    let unfollowed =
-        tx.changes::<Stack>().filter(|(old, _)| old.is_none_or(|s| s.follow.is_none()));
-    let unfollowed: BTreeSet<&str> =
-        unfollowed.filter_map(|(_, new)| new.map(Stack::name)).collect();
-    assigned_before.extend(followed_stacks(view).filter(|stack| !unfollowed.contains(stack)));
-    let objects = added_to_stack::<Service>(tx).chain(added_to_stack::<Network>(tx));
-    let added_objects: BTreeMap<&str, &str> =
-        objects.chain(added_to_stack::<Secret>(tx)).chain(added_to_stack::<Config>(tx)).collect();
-    let candidates: BTreeSet<&str> = added_objects.values().chain(&assigned_now).copied().collect();
-    for stack in candidates.difference(&assigned_before).filter(|stack| stack.contains('_')) {
-        let is_assigned = assigned_now.contains(stack);
-        let existed = |member: StackMember<'_>| {
-            member.stack == *stack && !added_objects.contains_key(member.id)
-        };
-        if !is_assigned && StackMember::all(view).any(existed) {
+
+    let operated_before = operated_stacks_before(tx);
+    let stacks_by_added_id: BTreeMap<&str, &str> = added_to_stack::<Service>(tx)
+        .chain(added_to_stack::<Network>(tx))
+        .chain(added_to_stack::<Secret>(tx))
+        .chain(added_to_stack::<Config>(tx))
+        .collect();
+    let candidates: BTreeSet<&str> =
+        stacks_by_added_id.values().chain(&operated).copied().collect();
+
+    for &stack in candidates.difference(&operated_before) {
+        // Only a name with an underscore can be nested in another stack.
+        if !stack.contains('_') {
             continue;
         }
-        let overlaps = |member: &StackMember<'_>| {
-            (is_assigned || assigned_now.contains(member.stack))
-                && stack::strip_prefix(stack, member.stack).is_some()
-                && may_have_prefix(member.name, stack)
-        };
-        if let Some(StackMember { noun, name, stack: other, .. }) =
-            StackMember::all(view).find(overlaps)
-        {
+
+        let is_new = operated.contains(stack)
+            || StackMember::all(view)
+                .filter(|member| member.stack == stack)
+                .all(|member| stacks_by_added_id.contains_key(member.id));
+        if is_new {
+            check_takes_no_names(view, stack, &operated)?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects `stack` if an enclosing stack has a name with its prefix, and one of the two stacks is
+/// in `operated`.
+fn check_takes_no_names(
+    view: &View,
+    stack: &str,
+    operated: &BTreeSet<&str>,
+) -> Result<(), ApiError> {
+    for StackMember { noun, name, stack: other, .. } in StackMember::all(view) {
+        let involves_operator = operated.contains(stack) || operated.contains(other);
+        let is_enclosing = stack::strip_prefix(stack, other).is_some();
+
+        if involves_operator && is_enclosing && may_have_prefix(name, stack) {
             return Err(ApiError::Conflict(format!(
                 "stack {stack} would own the name of {noun} {name} in stack {other}: choose a \
                  stack name that does not start with {other}_"
@@ -179,24 +217,51 @@ pub fn check_new_stacks(tx: &Transaction) -> Result<(), ApiError> {
     Ok(())
 }
 
+/// Returns the stacks that had an operator before the transaction, or that followed a repository
+/// then and still do.
+fn operated_stacks_before(tx: &Transaction) -> BTreeSet<&str> {
+    let cluster_before = match tx.changes::<Cluster>().next() {
+        Some((before, _)) => before,
+        None => tx.view().cluster(),
+    };
+
+    let mut followed: BTreeSet<&str> = followed_stacks(tx.view()).collect();
+    for (before, after) in tx.changes::<Stack>() {
+        let was_followed = before.is_some_and(|stack| stack.follow.is_some());
+        if !was_followed && let Some(after) = after {
+            followed.remove(after.name());
+        }
+    }
+
+    let mut stacks = assigned_stacks(cluster_before);
+    stacks.extend(followed);
+    stacks
+}
+
 /// Returns the ID and stack of each object that the transaction added to a stack.
 fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
     tx.changes::<T>().filter_map(|(before, after)| {
-        let after = after.filter(|after| before.map(stack_name) != Some(stack_name(*after)))?;
-        Some((after.id(), stack_name(after)))
+        let after = after?;
+        enters_stack(before, after).then(|| (after.id(), stack_name(after)))
     })
 }
 
 /// Returns the text before the first template action in `name`, and whether `name` contains an action.
 pub fn literal_prefix(name: &str) -> (&str, bool) {
     // `{{-` also trims the white space before it.
-    name.split_once("{{").map_or((name, false), |(literal, _)| (literal.trim_end(), true))
+    match name.split_once("{{") {
+        Some((literal, _)) => (literal.trim_end(), true),
+        None => (name, false),
+    }
 }
 
 /// Returns whether a name, which may be a template, can start with the prefix of `stack`.
 pub fn may_have_prefix(name: &str, stack: &str) -> bool {
     let (literal, is_template) = literal_prefix(name);
-    let head = stack.get(..literal.len());
-    stack::strip_prefix(literal, stack).is_some()
-        || (is_template && head.is_some_and(|head| head.eq_ignore_ascii_case(literal)))
+    if stack::strip_prefix(literal, stack).is_some() {
+        return true;
+    }
+
+    // A template such as `sh{{...}}` can expand to `shop_data`.
+    is_template && stack.get(..literal.len()).is_some_and(|head| head.eq_ignore_ascii_case(literal))
 }

@@ -25,6 +25,13 @@ const MAX_SUBNET_BLOCKS: u64 = 2048;
 /// Usage by quota key.
 type Totals<'a> = BTreeMap<&'a str, Usage>;
 
+/// Usage of only the objects that a transaction writes.
+#[derive(Default)]
+struct WrittenUsage<'a> {
+    before: Totals<'a>,
+    after: Totals<'a>,
+}
+
 /// The quotas of a cluster.
 struct Quotas<'a> {
     view: &'a View,
@@ -35,15 +42,19 @@ struct Quotas<'a> {
 impl<'a> Quotas<'a> {
     fn from_view(view: &'a View) -> Self {
         let mut keys = assigned_stacks(view.cluster());
-        let configured = view.cluster().into_iter().flat_map(|c| c.stack_quotas.keys());
-        keys.extend(configured.map(String::as_str).chain([SHARED_KEY]));
+        keys.insert(SHARED_KEY);
+        if let Some(cluster) = view.cluster() {
+            keys.extend(cluster.stack_quotas.keys().map(String::as_str));
+        }
         Self { view, keys }
     }
 
     /// Returns the limits that an admin has configured for this stack or as the default.
     fn configured_limits(&self, key: &str) -> StackQuota {
-        let entry = |key: &str| self.view.cluster()?.stack_quotas.get(key).copied();
-        entry(key).unwrap_or_default().or(&entry(SHARED_KEY).unwrap_or_default())
+        let Some(cluster) = self.view.cluster() else { return StackQuota::default() };
+        let own = cluster.stack_quotas.get(key).copied().unwrap_or_default();
+        let defaults = cluster.stack_quotas.get(SHARED_KEY).copied().unwrap_or_default();
+        own.or(&defaults)
     }
 
     fn limit(&self, key: &str, resource: Resource) -> u64 {
@@ -56,10 +67,8 @@ impl<'a> Quotas<'a> {
         objects: impl Iterator<Item = &'o T>,
     ) {
         for object in objects {
-            totals
-                .entry(self.quota_key(stack_name(object)))
-                .or_default()
-                .add(object.usage(self.view));
+            let key = self.quota_key(stack_name(object));
+            totals.entry(key).or_default().add(object.usage(self.view));
         }
     }
 
@@ -89,13 +98,9 @@ impl<'a> Quotas<'a> {
     }
 
     /// Adds the usage of the written objects before and after the transaction.
-    fn add_changes<T: QuotaUsage>(
-        &self,
-        tx: &Transaction,
-        (old, new): &mut (Totals<'a>, Totals<'a>),
-    ) {
-        self.add_usage(old, tx.changes::<T>().filter_map(|(before, _)| before));
-        self.add_usage(new, tx.changes::<T>().filter_map(|(_, after)| after));
+    fn add_changes<T: QuotaUsage>(&self, tx: &Transaction, written: &mut WrittenUsage<'a>) {
+        self.add_usage(&mut written.before, tx.changes::<T>().filter_map(|(before, _)| before));
+        self.add_usage(&mut written.after, tx.changes::<T>().filter_map(|(_, after)| after));
     }
 }
 
@@ -103,37 +108,45 @@ impl<'a> Quotas<'a> {
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
     let quotas = Quotas::from_view(tx.view());
     check_subnets(&quotas, tx)?;
-    let mut changed_usage = (Totals::new(), Totals::new());
-    quotas.add_changes::<Service>(tx, &mut changed_usage);
-    quotas.add_changes::<Network>(tx, &mut changed_usage);
-    quotas.add_changes::<Secret>(tx, &mut changed_usage);
-    quotas.add_changes::<Config>(tx, &mut changed_usage);
-    quotas.add_changes::<StackManifest>(tx, &mut changed_usage);
-    // Replacing tasks can increase the number of tasks that are still stopping.
+
+    let mut written = WrittenUsage::default();
+    quotas.add_changes::<Service>(tx, &mut written);
+    quotas.add_changes::<Network>(tx, &mut written);
+    quotas.add_changes::<Secret>(tx, &mut written);
+    quotas.add_changes::<Config>(tx, &mut written);
+    quotas.add_changes::<StackManifest>(tx, &mut written);
+
+    // An update can raise the usage without changing any limit: its new tasks start while the old
+    // ones are still using a long stop grace period.
     let replaces_tasks = tx.changes::<Service>().any(|(before, after)| {
         before.zip(after).is_some_and(|(before, after)| before.spec_version != after.spec_version)
     });
     let lingering = if replaces_tasks { quotas.lingering_usage() } else { Totals::new() };
+
+    // Computing the totals scans the cluster, so it is deferred until some usage grows.
     let mut totals = None;
-    for (key, after) in changed_usage.1 {
-        let before = changed_usage.0.get(key).copied().unwrap_or_default();
+    for (key, after) in written.after {
+        let before = written.before.get(key).copied().unwrap_or_default();
+
         for resource in Resource::ALL {
-            let limit = quotas.limit(key, resource);
-            let unlimited = |usage: Usage| usage.unlimited_tasks.get(resource).unwrap_or(0);
             // The built-in default does not require limits, so that ordinary stacks can be deployed.
             let requires_limits =
-                quotas.configured_limits(key).get(resource).is_some_and(|l| l != UNLIMITED);
-            if requires_limits && unlimited(after) > unlimited(before) {
+                quotas.configured_limits(key).get(resource).is_some_and(|limit| limit != UNLIMITED);
+            if requires_limits && after.unlimited(resource) > before.unlimited(resource) {
                 return Err(missing_limit_error(key, resource));
             }
-            let has_lingering_usage =
-                lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
-            if has_lingering_usage || after.amount(resource) > before.amount(resource) {
-                let totals = totals.get_or_insert_with(|| quotas.totals());
-                let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
-                if total > limit {
-                    return Err(exceeded_error(key, resource, total, limit));
-                }
+
+            let may_grow = after.amount(resource) > before.amount(resource)
+                || lingering.get(key).is_some_and(|usage| usage.amount(resource) > 0);
+            if !may_grow {
+                continue;
+            }
+
+            let totals = totals.get_or_insert_with(|| quotas.totals());
+            let total = totals.get(key).map_or(0, |usage| usage.amount(resource));
+            let limit = quotas.limit(key, resource);
+            if total > limit {
+                return Err(exceeded_error(key, resource, total, limit));
             }
         }
     }
@@ -145,11 +158,13 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
     for (before, after) in tx.changes::<Network>() {
         let Some(after) = after else { continue };
         let key = quotas.quota_key(stack_name(after));
-        let has_key = |network: &&Network| quotas.quota_key(stack_name(*network)) == key;
-        if subnet_blocks(after) <= before.filter(has_key).map_or(0, subnet_blocks) {
+        let blocks_before = before.map_or(0, |network| charged_blocks(quotas, key, network));
+        if subnet_blocks(after) <= blocks_before {
             continue;
         }
-        let total: u64 = tx.view().all::<Network>().filter(has_key).map(subnet_blocks).sum();
+
+        let total: u64 =
+            tx.view().all::<Network>().map(|network| charged_blocks(quotas, key, network)).sum();
         if total > MAX_SUBNET_BLOCKS {
             return Err(ApiError::Denied(format!(
                 "{} would be exceeded: subnets of {total} /24 blocks, limit \
@@ -159,6 +174,11 @@ fn check_subnets(quotas: &Quotas<'_>, tx: &Transaction) -> Result<(), ApiError> 
         }
     }
     Ok(())
+}
+
+/// Returns the number of /24 blocks that `network` adds to the quota `key`.
+fn charged_blocks(quotas: &Quotas<'_>, key: &str, network: &Network) -> u64 {
+    if quotas.quota_key(stack_name(network)) == key { subnet_blocks(network) } else { 0 }
 }
 
 /// Returns the number of /24 blocks that a network's explicit subnets occupy, or 0 for an admin-only network.
@@ -178,7 +198,9 @@ fn describe_quota(key: &str) -> String {
 }
 
 fn exceeded_error(key: &str, resource: Resource, total: u64, limit: u64) -> ApiError {
-    let (name, total, limit) = (resource.name(), resource.format(total), resource.format(limit));
+    let name = resource.name();
+    let total = resource.format(total);
+    let limit = resource.format(limit);
     ApiError::Denied(format!(
         "{} would be exceeded: {name} {total}, limit {limit}; an admin can raise it with 'swarmctl \
          stack quota set'",
@@ -187,7 +209,8 @@ fn exceeded_error(key: &str, resource: Resource, total: u64, limit: u64) -> ApiE
 }
 
 fn missing_limit_error(key: &str, resource: Resource) -> ApiError {
-    let (quota, name) = (describe_quota(key), resource.name());
+    let quota = describe_quota(key);
+    let name = resource.name();
     ApiError::Denied(format!("{quota} limits {name}: set a limit for {name} on each service"))
 }
 
@@ -195,10 +218,14 @@ fn missing_limit_error(key: &str, resource: Resource) -> ApiError {
 pub fn statuses(view: &View) -> Vec<StackQuotaStatus> {
     let quotas = Quotas::from_view(view);
     let totals = quotas.totals();
-    let status = |key: &&str| StackQuotaStatus {
-        stack: (*key).to_owned(),
-        limits: Some(StackQuota::from_fn(|resource| Some(quotas.limit(key, resource)))),
-        used: Some(totals.get(key).copied().unwrap_or_default().amounts),
-    };
-    quotas.keys.iter().map(status).collect()
+
+    quotas
+        .keys
+        .iter()
+        .map(|&key| StackQuotaStatus {
+            stack: key.to_owned(),
+            limits: Some(StackQuota::from_fn(|resource| Some(quotas.limit(key, resource)))),
+            used: Some(totals.get(key).copied().unwrap_or_default().amounts),
+        })
+        .collect()
 }

@@ -11,9 +11,17 @@ use super::{OperatorAuthorizer, missing_grant};
 /// Returns whether the managers have changed only what they derive from the routes and labels of other services.
 pub(super) fn is_derived_change(before: Option<&Service>, after: Option<&Service>) -> bool {
     let Some((before, after)) = before.zip(after) else { return false };
-    let (label_routes, auth_target) = (after.label_routes.clone(), after.auth_target);
-    (before.label_routes != label_routes || before.auth_target != auth_target)
-        && Service { meta: after.meta, label_routes, auth_target, ..before.clone() } == *after
+    if before.label_routes == after.label_routes && before.auth_target == after.auth_target {
+        return false;
+    }
+
+    let with_derived_fields = Service {
+        meta: after.meta,
+        label_routes: after.label_routes.clone(),
+        auth_target: after.auth_target,
+        ..before.clone()
+    };
+    with_derived_fields == *after
 }
 
 impl OperatorAuthorizer<'_> {
@@ -23,15 +31,14 @@ impl OperatorAuthorizer<'_> {
         before: Option<&Service>,
         after: &Service,
     ) -> Result<(), ApiError> {
-        let name = after.name();
-        let (old, new) = (before.map_or(&[][..], effective_routes), effective_routes(after));
-        let granted: Vec<_> = old.iter().filter_map(grant::route_grant).collect();
-        let mut needed = new.iter().filter_map(grant::route_grant);
-        if let Some(grant) =
-            needed.find(|grant| !self.client.has_grant(grant.kind()) && !granted.contains(grant))
-        {
-            let reason = format!("service {name} requests {grant}");
-            return Err(missing_grant(self.client, grant.kind(), &reason));
+        let old_routes = before.map(effective_routes).unwrap_or_default();
+        let granted: Vec<_> = old_routes.iter().filter_map(grant::route_grant).collect();
+
+        for needed in effective_routes(after).iter().filter_map(grant::route_grant) {
+            if !self.client.has_grant(needed.kind()) && !granted.contains(&needed) {
+                let reason = format!("service {} requests {needed}", after.name());
+                return Err(missing_grant(self.client, needed.kind(), &reason));
+            }
         }
         Ok(())
     }

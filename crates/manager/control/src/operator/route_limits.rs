@@ -15,33 +15,56 @@ use super::missing_grant;
 use super::ownership::{members, stack_name};
 use super::usage::may_roll_back;
 
-/// The limits of a stack, in the order of [`Cost`]. Each host may cause a certificate order, every proxy receives a copy of a
-/// secret for each route, and a compiled pattern is much larger than its text.
-const LIMITS: [(usize, &str); 3] =
-    [(200, "routes"), (2 << 20, "bytes of routes and their secrets"), (200, "redirect patterns")];
+/// The limits of a stack.
+const LIMITS: Cost = Cost { routes: 200, bytes: 2 << 20, patterns: 200 };
 
-type Cost = [usize; LIMITS.len()];
+/// What a set of routes costs each proxy.
+#[derive(Clone, Copy, Default)]
+struct Cost {
+    /// Number of routes. Each host may cause a certificate order.
+    routes: usize,
+    /// Size of the routes and their secrets. A proxy receives a copy of a secret for each route.
+    bytes: usize,
+    /// Number of redirect patterns. A compiled pattern is much larger than its text.
+    patterns: usize,
+}
+
+impl Cost {
+    fn is_within_limits(self) -> bool {
+        self.routes <= LIMITS.routes
+            && self.bytes <= LIMITS.bytes
+            && self.patterns <= LIMITS.patterns
+    }
+}
 
 /// Rejects a transaction that raises the cost of one of the client's stacks above a limit.
 pub(super) fn check(client: &ApiClient, tx: &Transaction) -> Result<(), ApiError> {
     if client.has_grant(GrantKind::Limits) {
         return Ok(());
     }
+
     let services = tx.changes::<Service>().filter_map(|(_, after)| after.map(stack_name));
     let secrets = tx.changes::<Secret>().filter_map(|(_, after)| after.map(stack_name));
     let stacks: BTreeSet<&str> = services.chain(secrets).filter(|s| client.may_change(s)).collect();
+
     let view = tx.view();
     for stack in stacks {
         let after = stack_cost(view, members(view, stack), &|name| size(view.by_name(name)));
-        let exceeded: Vec<usize> = (0..LIMITS.len()).filter(|i| after[*i] > LIMITS[*i].0).collect();
-        if exceeded.is_empty() {
+        if after.is_within_limits() {
             continue;
         }
+
+        // A stack that an admin has taken above a limit may stay there, but not grow.
         let before = previous_cost(tx, stack);
-        if let Some(index) = exceeded.into_iter().find(|i| after[*i] > before[*i]) {
-            let (amount, (limit, unit)) = (after[index], LIMITS[index]);
-            let reason = format!("the stack would have {amount} {unit} (above {limit})");
-            return Err(missing_grant(client, GrantKind::Limits, &reason));
+        for (amount, previous, limit, unit) in [
+            (after.routes, before.routes, LIMITS.routes, "routes"),
+            (after.bytes, before.bytes, LIMITS.bytes, "bytes of routes and their secrets"),
+            (after.patterns, before.patterns, LIMITS.patterns, "redirect patterns"),
+        ] {
+            if amount > limit && amount > previous {
+                let reason = format!("the stack would have {amount} {unit} (above {limit})");
+                return Err(missing_grant(client, GrantKind::Limits, &reason));
+            }
         }
     }
     Ok(())
@@ -55,15 +78,25 @@ fn previous_cost(tx: &Transaction, stack: &str) -> Cost {
     let unchanged = members::<Service>(view, stack).filter(|s| !written.contains(s.id()));
     let replaced = tx.changes::<Service>().filter_map(|(before, _)| before);
     let services = unchanged.chain(replaced.filter(|service| stack_name(*service) == stack));
-    // A name that only the transaction has introduced had no data.
-    let new = tx.changes::<Secret>().filter_map(|(_, after)| Some((after?.name(), None)));
-    let old = tx.changes::<Secret>().filter_map(|(before, _)| Some((before?.name(), before)));
-    let secrets: BTreeMap<&str, Option<&Secret>> = new.chain(old).collect();
-    stack_cost(view, services, &|name| {
-        size(secrets.get(name).copied().unwrap_or_else(|| view.by_name(name)))
+
+    // A secret that the transaction created had no data. Every other written secret had its old
+    // size.
+    let mut old_sizes: BTreeMap<&str, usize> = BTreeMap::new();
+    for secret in tx.changes::<Secret>().filter_map(|(_, after)| after) {
+        old_sizes.insert(secret.name(), 0);
+    }
+    for secret in tx.changes::<Secret>().filter_map(|(before, _)| before) {
+        old_sizes.insert(secret.name(), size(Some(secret)));
+    }
+
+    stack_cost(view, services, &|name| match old_sizes.get(name) {
+        Some(old_size) => *old_size,
+        None => size(view.by_name(name)),
     })
 }
 
+/// Sums the cost of `services`. Each counts with its current or its rolled-back routes, whichever
+/// cost more.
 fn stack_cost<'a>(
     view: &View,
     services: impl Iterator<Item = &'a Service>,
@@ -71,21 +104,31 @@ fn stack_cost<'a>(
 ) -> Cost {
     let services: Vec<&Service> = services.collect();
     let rolled_back = after_rollback(view, &services);
-    services.into_iter().fold(Cost::default(), |total, service| {
+
+    let mut total = Cost::default();
+    for service in services {
         let current = cost(effective_routes(service), secret_size);
-        let previous =
-            cost(rolled_back.get(&service.id).map_or(&[][..], effective_routes), secret_size);
-        std::array::from_fn(|index| total[index] + current[index].max(previous[index]))
-    })
+        let restored_routes = rolled_back.get(&service.id).map(effective_routes);
+        let restored = cost(restored_routes.unwrap_or_default(), secret_size);
+
+        total.routes += current.routes.max(restored.routes);
+        total.bytes += current.bytes.max(restored.bytes);
+        total.patterns += current.patterns.max(restored.patterns);
+    }
+    total
 }
 
 /// Returns the services that change if every possible automatic rollback of `services` occurs, by ID.
 fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Service> {
-    let restore = |service: &Service| {
-        let spec = service.previous_spec.as_ref().filter(|_| may_roll_back(view, service))?;
-        Some(Service { spec: Some(spec.clone()), ..service.clone() })
-    };
-    let mut restored: Vec<Service> = services.iter().copied().filter_map(restore).collect();
+    let mut restored: Vec<Service> = Vec::new();
+    for &service in services {
+        if service.previous_spec.is_some() && may_roll_back(view, service) {
+            restored.push(Service { spec: service.previous_spec.clone(), ..service.clone() });
+        }
+    }
+
+    // Restored labels can define middleware for the routes of other services, so translate the
+    // labels again in a cluster where `services` and then `restored` replace the stored services.
     let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
     if settings.traefik_labels && !restored.is_empty() {
         let mut by_id = BTreeMap::new();
@@ -93,10 +136,12 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
             by_id.insert(service.id(), service);
         }
         let all: Vec<&Service> = by_id.into_values().collect();
+
         let changes: Vec<ServiceChange<'_>> = restored.iter().map(|s| (None, Some(s))).collect();
         let translated = swarm_route_state::update_label_routes(&all, &settings, Some(&changes));
         restored.extend(translated);
     }
+
     // A translated service replaces its earlier entry.
     let mut changed = BTreeMap::new();
     changed.extend(restored.into_iter().map(|service| (service.id.clone(), service)));
@@ -104,12 +149,14 @@ fn after_rollback(view: &View, services: &[&Service]) -> BTreeMap<String, Servic
 }
 
 fn cost(routes: &[HttpRoute], secret_size: &dyn Fn(&str) -> usize) -> Cost {
-    let bytes = |route: &HttpRoute| {
-        route.encoded_len() + route.secret_names().map(secret_size).sum::<usize>()
-    };
-    let redirects = routes.iter().flat_map(|route| &route.middleware).flat_map(|m| &m.redirects);
-    let patterns = redirects.filter(|redirect| !redirect.pattern.is_empty()).count();
-    [routes.len(), routes.iter().map(bytes).sum(), patterns]
+    let mut cost = Cost { routes: routes.len(), ..Cost::default() };
+    for route in routes {
+        cost.bytes += route.encoded_len() + route.secret_names().map(secret_size).sum::<usize>();
+
+        let redirects = route.middleware.iter().flat_map(|middleware| &middleware.redirects);
+        cost.patterns += redirects.filter(|redirect| !redirect.pattern.is_empty()).count();
+    }
+    cost
 }
 
 fn size(secret: Option<&Secret>) -> usize {

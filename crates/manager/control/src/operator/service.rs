@@ -1,12 +1,9 @@
 //! Authorizes operator writes to services and tasks, including required grants and referenced objects.
 
-use std::net::IpAddr;
-
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
 use swarm_api::*;
 use swarm_spec::grant;
-use swarm_spec::grant::Grant;
 
 use super::ownership::{literal_prefix, named_volumes, stack_name};
 use super::update::{changes_tasks, only_scales_or_restarts};
@@ -27,6 +24,7 @@ impl OperatorAuthorizer<'_> {
             {
                 return Ok(());
             }
+
             if !self.client.has_grant(GrantKind::HostAccess)
                 && let Some(access) = self.host_access(before)
             {
@@ -37,14 +35,20 @@ impl OperatorAuthorizer<'_> {
                 return Err(missing_grant(self.client, GrantKind::HostAccess, &reason));
             }
         }
+
         self.check_grants(old_spec, spec)?;
         self.check_ports(before, after)?;
         self.check_static_addresses(before, after)?;
+
+        // If the tasks and the stack stay the same, the references were approved earlier, possibly
+        // by an admin.
         let is_redefined =
             changes_tasks(old_spec, spec) || before.map(stack_name) != Some(stack_name(after));
         if is_redefined {
             self.check_references(spec)?;
         }
+
+        // A templated volume name can depend on the labels of the service.
         let labels_changed = before.map(Service::labels) != Some(after.labels());
         for mount in named_volumes(after) {
             let (_, is_template) = literal_prefix(&mount.source);
@@ -61,11 +65,15 @@ impl OperatorAuthorizer<'_> {
     /// Describes the host access of a service or of any of its remaining tasks. Tasks of an earlier spec count too,
     /// because during an update they are restarted with the service's current labels.
     fn host_access(&self, service: &Service) -> Option<String> {
-        let tasks = self.view.tasks_by_service(&service.id);
-        let mut tasks: Vec<&Task> = tasks.filter(|t| t.should_run() || !t.is_terminal()).collect();
+        let mut tasks: Vec<&Task> = self
+            .view
+            .tasks_by_service(&service.id)
+            .filter(|task| task.should_run() || !task.is_terminal())
+            .collect();
         tasks.dedup_by_key(|task| task.spec_version);
-        let earlier = tasks.into_iter().filter_map(|task| task.spec.as_deref());
-        service.task_spec().into_iter().chain(earlier).find_map(grant::first_host_access)
+
+        let task_specs = tasks.into_iter().filter_map(|task| task.spec.as_deref());
+        service.task_spec().into_iter().chain(task_specs).find_map(grant::first_host_access)
     }
 
     /// Denies any grant that an admin has not already approved for the service.
@@ -75,31 +83,38 @@ impl OperatorAuthorizer<'_> {
         after: &ServiceSpec,
     ) -> Result<(), ApiError> {
         let granted = before.map(grant::service_grants).unwrap_or_default();
-        let is_new = |needed: &Grant| {
-            !self.client.has_grant(needed.kind()) && !granted.iter().any(|g| g.covers(needed))
-        };
-        match grant::service_grants(after).into_iter().find(is_new) {
-            None => Ok(()),
-            Some(grant) => {
-                let reason = format!("service {} requests {grant}", after.name());
-                Err(missing_grant(self.client, grant.kind(), &reason))
+
+        for needed in grant::service_grants(after) {
+            let is_approved = self.client.has_grant(needed.kind())
+                || granted.iter().any(|grant| grant.covers(&needed));
+            if !is_approved {
+                let reason = format!("service {} requests {needed}", after.name());
+                return Err(missing_grant(self.client, needed.kind(), &reason));
             }
         }
+        Ok(())
     }
 
     /// Denies a new ingress port on which a host process is listening, because the service would intercept that
     /// process's connections.
     fn check_ports(&self, before: Option<&Service>, after: &Service) -> Result<(), ApiError> {
-        let old_ports = before.map_or(&[][..], Service::ports);
-        let is_in_use = |port: &&PortConfig| {
-            let listens =
-                |node: &Node| node.host_process_ports(port.protocol()).contains(&port.published);
-            port.is_ingress() && !old_ports.contains(port) && self.view.all::<Node>().any(listens)
-        };
-        after.ports().iter().find(is_in_use).map_or(Ok(()), |port| {
-            let reason = format!("port {} is used by a process on a node", port.published);
-            Err(admin_only(self.client, &reason))
-        })
+        let old_ports = before.map(Service::ports).unwrap_or_default();
+
+        for port in after.ports() {
+            if !port.is_ingress() || old_ports.contains(port) {
+                continue;
+            }
+
+            let is_in_use = self
+                .view
+                .all::<Node>()
+                .any(|node| node.host_process_ports(port.protocol()).contains(&port.published));
+            if is_in_use {
+                let reason = format!("port {} is used by a process on a node", port.published);
+                return Err(admin_only(self.client, &reason));
+            }
+        }
+        Ok(())
     }
 
     /// Denies a new static address on a shared network, where other stacks may trust that address.
@@ -111,13 +126,16 @@ impl OperatorAuthorizer<'_> {
         let old_spec = before.and_then(Service::task_spec);
         for config in after.networks() {
             let old = old_spec.and_then(|spec| spec.static_attachment(&config.target));
-            let is_new =
-                |ip: &IpAddr| old.is_none_or(|old| old.static_addresses().all(|a| a != *ip));
-            if let Some(address) = config.static_addresses().find(is_new)
+            let new_address = config.static_addresses().find(|address| {
+                !old.is_some_and(|old| old.static_addresses().any(|other| other == *address))
+            });
+
+            if let Some(address) = new_address
                 && let Some(network) = self.view.get::<Network>(&config.target)
                 && check_access(self.client, network).is_err()
             {
-                let (service, network) = (after.name(), network.name());
+                let service = after.name();
+                let network = network.name();
                 let reason = format!(
                     "service {service} requests address {address} in the shared network {network}"
                 );
@@ -128,22 +146,31 @@ impl OperatorAuthorizer<'_> {
     }
 
     fn check_references(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
-        spec.networks().iter().try_for_each(|network| self.check_network_use(&network.target))?;
+        for network in spec.networks() {
+            self.check_network_use(&network.target)?;
+        }
+
         let Some(container) = spec.container() else { return Ok(()) };
-        let secrets = container.secrets.iter();
-        let mut secrets = secrets.filter_map(|s| self.view.get::<Secret>(&s.secret_id));
-        secrets.try_for_each(|secret| check_access(self.client, secret))?;
-        let configs = container.configs.iter();
-        let mut configs = configs.filter_map(|c| self.view.get::<Config>(&c.config_id));
-        configs.try_for_each(|config| check_access(self.client, config))
+        for reference in &container.secrets {
+            if let Some(secret) = self.view.get::<Secret>(&reference.secret_id) {
+                check_access(self.client, secret)?;
+            }
+        }
+        for reference in &container.configs {
+            if let Some(config) = self.view.get::<Config>(&reference.config_id) {
+                check_access(self.client, config)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the operator may use a network. Networks without a stack are shared by all stacks, and predefined
     /// networks are not stored objects.
     fn check_network_use(&self, id: &str) -> Result<(), ApiError> {
-        let is_shared = |n: &&Network| stack_name(*n).is_empty() && !stack::is_system(n.labels());
-        let owned = self.view.get::<Network>(id).filter(|network| !is_shared(network));
-        owned.map_or(Ok(()), |network| check_access(self.client, network))
+        let Some(network) = self.view.get::<Network>(id) else { return Ok(()) };
+
+        let is_shared = stack_name(network).is_empty() && !stack::is_system(network.labels());
+        if is_shared { Ok(()) } else { check_access(self.client, network) }
     }
 
     /// Checks that a running task may be connected to or disconnected from a network.
@@ -155,12 +182,17 @@ impl OperatorAuthorizer<'_> {
                 &format!("task {name} belongs to another stack"),
             ));
         }
+
         if let Some(access) = task.spec.as_deref().and_then(grant::first_host_access) {
             return Err(admin_only(self.client, &format!("task {name} has {access}")));
         }
-        let old = before.map_or(&[][..], |task| &task.networks);
-        let ids = task.networks.iter().map(|attachment| &attachment.network_id);
-        let mut added = ids.filter(|id| old.iter().all(|old| old.network_id != **id));
-        added.try_for_each(|id| self.check_network_use(id))
+
+        let old_attachments = before.map_or(&[][..], |task| &task.networks);
+        for attachment in &task.networks {
+            if !old_attachments.iter().any(|old| old.network_id == attachment.network_id) {
+                self.check_network_use(&attachment.network_id)?;
+            }
+        }
+        Ok(())
     }
 }

@@ -10,15 +10,18 @@ use super::restricted_client;
 /// Returns whether an update only scales or restarts the service. These are the only changes that an operator may apply
 /// to a service with host access; all other fields must be equal.
 pub fn only_scales_or_restarts(before: &ServiceSpec, after: &ServiceSpec) -> bool {
+    // Copy the fields that may change into the old spec, and compare the rest.
     let mut allowed = before.clone();
     if let (Some(Mode::Replicated(_)), Some(Mode::Replicated(_))) = (before.mode, after.mode) {
-        (allowed.mode, allowed.autoscale) = (after.mode, after.autoscale);
+        allowed.mode = after.mode;
+        allowed.autoscale = after.autoscale;
     }
     if let (Some(task), Some(requested)) = (&mut allowed.task, &after.task) {
         task.force_update = requested.force_update;
     }
     // This flag only affects where the Docker API reports the networks.
     allowed.legacy_networks = after.legacy_networks;
+
     allowed == *after
 }
 
@@ -38,16 +41,20 @@ pub fn enforce_private_userns(
     if restricted_client(client).is_none() || !changes_tasks(before, spec) {
         return Ok(());
     }
+
     let name = spec.name().to_owned();
-    let Some(task) = spec.task.as_mut().filter(|task| grant::first_host_access(task).is_none())
-    else {
+    let Some(task) = &mut spec.task else { return Ok(()) };
+    if grant::first_host_access(task).is_some() {
         return Ok(());
-    };
+    }
+
     if let Some(reason) = userns::private_userns_conflict(task) {
         return Err(ApiError::Invalid(format!(
             "service {name}: an operator's service needs a private user namespace: {reason}"
         )));
     }
-    task.container.iter_mut().for_each(|container| container.set_userns(Userns::Private));
+    if let Some(container) = &mut task.container {
+        container.set_userns(Userns::Private);
+    }
     Ok(())
 }

@@ -26,21 +26,31 @@ impl Usage {
         self.amounts.get(resource).unwrap_or(0)
     }
 
+    /// Returns the number of tasks that have no limit for a resource.
+    pub fn unlimited(&self, resource: Resource) -> u64 {
+        self.unlimited_tasks.get(resource).unwrap_or(0)
+    }
+
     /// Adds the usage of another object.
     pub fn add(&mut self, other: Self) {
         *self = self.combine(other, u64::saturating_add);
     }
 
+    /// Applies `operation` to each pair of corresponding values.
     fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
-        let combine = |left: StackQuota, right: StackQuota| {
-            StackQuota::from_fn(|r| {
-                Some(operation(left.get(r).unwrap_or(0), right.get(r).unwrap_or(0)))
-            })
-        };
         Self {
-            amounts: combine(self.amounts, other.amounts),
-            unlimited_tasks: combine(self.unlimited_tasks, other.unlimited_tasks),
+            amounts: StackQuota::from_fn(|resource| {
+                Some(operation(self.amount(resource), other.amount(resource)))
+            }),
+            unlimited_tasks: StackQuota::from_fn(|resource| {
+                Some(operation(self.unlimited(resource), other.unlimited(resource)))
+            }),
         }
+    }
+
+    /// Returns the larger value for each resource.
+    fn max(self, other: Self) -> Self {
+        self.combine(other, u64::max)
     }
 
     fn from_spec(spec: Option<&impl Message>) -> Self {
@@ -85,38 +95,54 @@ impl QuotaUsage for Network {
 
 impl QuotaUsage for Service {
     fn usage(&self, view: &View) -> Usage {
-        let previous = self.previous_spec.as_ref().filter(|_| may_roll_back(view, self));
-        // During a canary release, new replicas run the stable version.
-        let stable = self.canary.as_ref().and_then(|_| {
-            Some(ServiceSpec {
-                task: self.previous_spec.as_ref()?.task.clone(),
-                ..self.spec.clone()?
-            })
-        });
-        let specs =
-            self.spec.iter().chain(previous).chain(&stable).map(|spec| spec_usage(view, spec));
-        let peak = specs.fold(Usage::default(), |peak, usage| peak.combine(usage, u64::max));
-        // A slow or paused update leaves tasks with the larger limits of an earlier spec.
-        let mut current = self.spec.as_ref().map(|spec| spec_usage(view, spec)).unwrap_or_default();
-        let per_task = task_usage(self.task_spec());
-        for task in view.outdated_tasks(self).filter(|t| t.should_run() && !t.is_terminal()) {
-            current.add(task_usage(task.spec.as_deref()).combine(per_task, u64::saturating_sub));
+        let mut peak = Usage::default();
+
+        if let Some(spec) = &self.spec {
+            peak = spec_usage(view, spec);
         }
-        peak.combine(current, u64::max)
+
+        // A slow or paused update leaves tasks with the larger limits of an earlier spec.
+        let per_task = task_usage(self.task_spec());
+        for task in view.outdated_tasks(self) {
+            if task.should_run() && !task.is_terminal() {
+                let excess =
+                    task_usage(task.spec.as_deref()).combine(per_task, u64::saturating_sub);
+                peak.add(excess);
+            }
+        }
+
+        let Some(previous) = &self.previous_spec else { return peak };
+        if may_roll_back(view, self) {
+            peak = peak.max(spec_usage(view, previous));
+        }
+
+        // During a canary release, new replicas run the stable version.
+        if self.canary.is_some()
+            && let Some(spec) = &self.spec
+        {
+            let scaled_stable = ServiceSpec { task: previous.task.clone(), ..spec.clone() };
+            peak = peak.max(spec_usage(view, &scaled_stable));
+        }
+        peak
     }
 }
 
 /// Returns the usage of one task.
 pub fn task_usage(spec: Option<&TaskSpec>) -> Usage {
-    let resources = spec.and_then(|spec| spec.resources.as_ref());
-    let largest = |field: fn(&Resources) -> i64| {
-        let amounts = resources.into_iter().flat_map(|r| r.limits.iter().chain(&r.reservations));
-        Some(amounts.map(field).max().map_or(0, |max| u64::try_from(max).unwrap_or(0)))
-    };
+    // For each resource, a task counts with its limit or its reservation, whichever is larger.
+    let mut nano_cpus = 0;
+    let mut memory_bytes = 0;
+    if let Some(requirements) = spec.and_then(|spec| spec.resources.as_ref()) {
+        for resources in requirements.limits.iter().chain(&requirements.reservations) {
+            nano_cpus = nano_cpus.max(u64::try_from(resources.nano_cpus).unwrap_or(0));
+            memory_bytes = memory_bytes.max(u64::try_from(resources.memory_bytes).unwrap_or(0));
+        }
+    }
+
     let amounts = StackQuota {
         replicas: Some(1),
-        nano_cpus: largest(|resources| resources.nano_cpus),
-        memory_bytes: largest(|resources| resources.memory_bytes),
+        nano_cpus: Some(nano_cpus),
+        memory_bytes: Some(memory_bytes),
         ..StackQuota::default()
     };
     Usage { amounts, ..Usage::default() }
@@ -137,12 +163,17 @@ pub fn may_roll_back(view: &View, service: &Service) -> bool {
     if service.canary.is_some() {
         return true;
     }
+
     let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
-    config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback)
-        && (service.update_state() == UpdateState::Updating
-            || service.spec_version != service.previous_spec_version
-                && service.update_status.is_none()
-            || view.outdated_tasks(service).any(Task::should_run))
+    if config.is_none_or(|config| config.failure_action() != FailureAction::FailureRollback) {
+        return false;
+    }
+
+    let is_update_pending =
+        service.spec_version != service.previous_spec_version && service.update_status.is_none();
+    is_update_pending
+        || service.update_state() == UpdateState::Updating
+        || view.outdated_tasks(service).any(Task::should_run)
 }
 
 fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
@@ -162,6 +193,8 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
         }
         Mode::Global(_) | Mode::GlobalJob(_) => (nodes, nodes),
     };
+
+    // The service stores the spec once, and so does each task of the current and retained runs.
     let retained_runs =
         spec.schedule.as_ref().map_or(0, |schedule| u64::from(schedule.history_limit));
     let spec_copies = tasks.saturating_mul(retained_runs + 1).saturating_add(1);
@@ -169,19 +202,18 @@ fn spec_usage(view: &View, spec: &ServiceSpec) -> Usage {
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let limits = resources.limits.unwrap_or_default();
     let per_task = task_usage(spec.task.as_ref());
-    let total = |resource: Resource| Some(per_task.amount(resource).saturating_mul(running));
-    let unlimited = |limit: i64| Some(if limit > 0 { 0 } else { running });
+
     Usage {
         amounts: StackQuota {
             replicas: Some(tasks),
-            nano_cpus: total(Resource::Cpu),
-            memory_bytes: total(Resource::Memory),
+            nano_cpus: Some(per_task.amount(Resource::Cpu).saturating_mul(running)),
+            memory_bytes: Some(per_task.amount(Resource::Memory).saturating_mul(running)),
             objects: Some(1),
             size_bytes: Some(spec_copies.saturating_mul(spec.encoded_len() as u64)),
         },
         unlimited_tasks: StackQuota {
-            nano_cpus: unlimited(limits.nano_cpus),
-            memory_bytes: unlimited(limits.memory_bytes),
+            nano_cpus: Some(if limits.nano_cpus > 0 { 0 } else { running }),
+            memory_bytes: Some(if limits.memory_bytes > 0 { 0 } else { running }),
             ..StackQuota::default()
         },
     }

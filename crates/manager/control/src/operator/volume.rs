@@ -30,66 +30,105 @@ impl OperatorAuthorizer<'_> {
     /// Rejects access to the data of a volume, unless the operator could mount it and run commands in its containers.
     pub(super) fn check_volume_access(&self, name: &str) -> Result<(), ApiError> {
         let volume = self.view.by_name::<Volume>(name);
-        // A removed stack is known only from the labels of its volumes.
-        let stacks = self.stacks().nested_in("").chain(volume.map(stack_name));
-        let owners = stacks.filter(|stack| stack::strip_prefix(name, stack).is_some());
-        let stack = owners.max_by_key(|stack| stack.len()).unwrap_or_default();
+        let stack = self.owning_stack(name, volume);
         if !stack.is_empty() && !self.client.may_change(stack) {
             let reason = format!("volume {name} belongs to stack {stack}");
             return Err(out_of_scope(self.client, &reason));
         }
+
         self.check_volume_name(stack, name, true)?;
-        // The checks above see neither templates without a literal prefix nor the tasks of an earlier spec.
-        let mut services = self.view.all::<Service>();
-        let is_protected = |service: &&Service| {
-            claim::find_mount(service, name).is_some()
-                && (check_access(self.client, *service).is_err()
-                    || service.task_spec().and_then(grant::first_host_access).is_some())
-        };
-        if let Some(service) = services.find(is_protected) {
-            let reason = format!("volume {name} is used by service {}", service.name());
-            return Err(admin_only(self.client, &reason));
+
+        // The name check ignores templates without a literal prefix, such as `{{.Service.Name}}`,
+        // although they can expand to this name.
+        for service in self.view.all::<Service>() {
+            if claim::find_mount(service, name).is_none() {
+                continue;
+            }
+            if check_access(self.client, service).is_err() || has_host_access(service) {
+                let reason = format!("volume {name} is used by service {}", service.name());
+                return Err(admin_only(self.client, &reason));
+            }
         }
-        let mut tasks = volume.into_iter().flat_map(|volume| bound_tasks(self.view, volume));
-        tasks.try_for_each(|task| self.check_task(Some(task), task))
+
+        // During an update, tasks of an earlier spec may still mount the volume.
+        if let Some(volume) = volume {
+            for task in bound_tasks(self.view, volume) {
+                self.check_task(Some(task), task)?;
+            }
+        }
+        Ok(())
     }
 
+    /// Returns the stack with the longest prefix of the volume's name, or an empty string.
+    fn owning_stack<'s>(&'s self, name: &str, volume: Option<&'s Volume>) -> &'s str {
+        let mut stacks: Vec<&str> = self.stacks().nested_in("").collect();
+        // A removed stack is known only from the labels of its volumes.
+        stacks.extend(volume.map(stack_name));
+
+        stacks.retain(|stack| stack::strip_prefix(name, stack).is_some());
+        stacks.into_iter().max_by_key(|stack| stack.len()).unwrap_or_default()
+    }
+
+    /// Checks that a service in `stack` may mount `source`, which is a name or a template.
     fn check_volume_name(&self, stack: &str, source: &str, is_new: bool) -> Result<(), ApiError> {
         if stack.is_empty() {
             let reason = format!("volume {source} belongs to no stack");
             return Err(admin_only(self.client, &reason));
         }
-        let foreign = || {
-            out_of_scope(self.client, &format!("volume {source} does not belong to stack {stack}"))
-        };
-        if !source.starts_with(&format!("{stack}_"))
-            || self.stacks().nested_in(stack).any(|other| may_have_prefix(source, other))
-        {
-            return Err(foreign());
+
+        if !self.belongs_to_stack(stack, source, is_new) {
+            let reason = format!("volume {source} does not belong to stack {stack}");
+            return Err(out_of_scope(self.client, &reason));
         }
-        let volumes =
-            self.protected_volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view));
-        if volumes.foreign.find_overlap(source).is_some()
-            || (is_new && volumes.foreign_managed.find_overlap(source).is_some())
+
+        // A volume of a service with host access could be a host directory, or could contain files
+        // that the service executes.
+        if is_new
+            && !self.client.has_grant(GrantKind::HostAccess)
+            && let Some(other) = self.protected_volumes().with_host_access.find_overlap(source)
         {
-            return Err(foreign());
+            let access = other.task_spec().and_then(grant::first_host_access).unwrap_or_default();
+            let reason =
+                format!("volume {source} is used by service {} with {access}", other.name());
+            return Err(admin_only(self.client, &reason));
         }
-        // A volume of a service with host access could be a host directory, or could contain files that the service executes.
-        let is_checked = is_new && !self.client.has_grant(GrantKind::HostAccess);
-        let Some(other) = volumes.with_host_access.find_overlap(source).filter(|_| is_checked)
-        else {
-            return Ok(());
-        };
-        let access = other.task_spec().and_then(grant::first_host_access).unwrap_or_default();
-        let reason = format!("volume {source} is used by service {} with {access}", other.name());
-        Err(admin_only(self.client, &reason))
+        Ok(())
     }
+
+    /// Returns whether every expansion of `source` is a name of `stack` that is not used outside of
+    /// the operator's stacks.
+    fn belongs_to_stack(&self, stack: &str, source: &str, is_new: bool) -> bool {
+        if !source.starts_with(&format!("{stack}_")) {
+            return false;
+        }
+
+        // `shop_db_data` and `shop_{{...}}` may be volumes of stack `shop_db` instead of `shop`.
+        if self.stacks().nested_in(stack).any(|nested| may_have_prefix(source, nested)) {
+            return false;
+        }
+
+        let protected = self.protected_volumes();
+        let is_mounted_by_other_stack = protected.foreign.find_overlap(source).is_some();
+        let adopts_foreign_data =
+            is_new && protected.foreign_managed.find_overlap(source).is_some();
+        !is_mounted_by_other_stack && !adopts_foreign_data
+    }
+
+    fn protected_volumes(&self) -> &ProtectedVolumes<'_> {
+        self.protected_volumes.get_or_init(|| ProtectedVolumes::new(self.client, self.view))
+    }
+}
+
+fn has_host_access(service: &Service) -> bool {
+    service.task_spec().and_then(grant::first_host_access).is_some()
 }
 
 /// The volumes that an operator may not mount.
 #[derive(Default)]
 pub(super) struct ProtectedVolumes<'a> {
+    /// Mounts of the services that the operator may not change.
     foreign: NameIndex<'a, &'a Service>,
+    /// Mounts of the operator's services to which an admin has given host access.
     with_host_access: NameIndex<'a, &'a Service>,
     /// Managed volumes of other stacks, which outlive their services.
     foreign_managed: NameIndex<'a, ()>,
@@ -98,24 +137,28 @@ pub(super) struct ProtectedVolumes<'a> {
 impl<'a> ProtectedVolumes<'a> {
     fn new(client: &ApiClient, view: &'a View) -> Self {
         let mut volumes = Self::default();
+
         for service in view.all::<Service>() {
             let stack = stack_name(service);
             let is_foreign =
                 stack.is_empty() || !client.may_change(stack) || stack::is_system(service.labels());
             let index = if is_foreign {
                 &mut volumes.foreign
-            } else if service.task_spec().and_then(grant::first_host_access).is_some() {
+            } else if has_host_access(service) {
                 &mut volumes.with_host_access
             } else {
                 continue;
             };
+
             for mount in named_volumes(service) {
                 index.insert(&mount.source, service);
             }
         }
+
         for volume in view.all::<Volume>() {
             // Operators choose the labels, so a label counts only if it matches the name.
-            let (name, owner) = (volume.name(), stack_name(volume));
+            let name = volume.name();
+            let owner = stack_name(volume);
             if stack::strip_prefix(name, owner).is_some() && !client.may_change(owner) {
                 volumes.foreign_managed.insert(name, ());
             }
@@ -146,6 +189,7 @@ impl<'a, T: Copy> NameIndex<'a, T> {
         if literal.is_empty() {
             return;
         }
+
         self.literals.insert(literal, value);
         if is_template {
             self.templates.entry(literal.len()).or_default().insert(literal, value);
@@ -155,14 +199,24 @@ impl<'a, T: Copy> NameIndex<'a, T> {
     /// Returns the value of an entry that can expand to the same name as `name`.
     fn find_overlap(&self, name: &str) -> Option<T> {
         let (literal, is_template) = literal_prefix(name);
+
+        // If an entry equals `literal` or starts with it, the first entry from `literal` on does.
         let mut following = self.literals.range::<str, _>((Included(literal), Unbounded));
         if let Some((other, value)) = following.next()
             && (*other == literal || (is_template && other.starts_with(literal)))
         {
             return Some(*value);
         }
-        let mut shorter = self.templates.range(..=literal.len());
-        shorter.find_map(|(length, prefixes)| prefixes.get(literal.get(..*length)?).copied())
+
+        // Otherwise, look for a template whose literal prefix is a prefix of `literal`.
+        for (&length, templates) in self.templates.range(..=literal.len()) {
+            if let Some(prefix) = literal.get(..length)
+                && let Some(value) = templates.get(prefix)
+            {
+                return Some(*value);
+            }
+        }
+        None
     }
 }
 

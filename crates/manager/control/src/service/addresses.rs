@@ -2,76 +2,106 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv6Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, Task, subnet};
+use swarm_api::{Network, NetworkAttachmentConfig, Node, Service, subnet};
 use swarm_orchestrator::holds_address;
 use swarm_raft_store::View;
+
+/// Why a network cannot assign an address. The message completes a sentence about the address.
+#[derive(Debug, thiserror::Error)]
+enum AddressError {
+    #[error("is not supported, because each node has its own subnet")]
+    PerNodeSubnets,
+    #[error("is the address of the gateway")]
+    Gateway,
+    #[error("is reserved as the auxiliary address {0}")]
+    Auxiliary(String),
+    #[error("requires a subnet: set ipam.config or --subnet for the network")]
+    NoIpv4Subnet,
+    #[error("is not in its subnet {}", join_subnets(.0))]
+    OutsideIpv4Subnets(Vec<Ipv4Net>),
+    #[error("is not a host address of subnet {0}")]
+    NotIpv4Host(Ipv4Net),
+    #[error("requires an IPv6 subnet: enable IPv6 and set a subnet for the network")]
+    NoIpv6Subnet,
+    #[error("is not a host address of its subnet {0}")]
+    NotIpv6Host(Ipv6Net),
+    #[error("is reserved for the endpoint with the IPv4 address {0}")]
+    DerivedFromIpv4(Ipv4Addr),
+}
+
+fn join_subnets(subnets: &[Ipv4Net]) -> String {
+    subnets.iter().map(Ipv4Net::to_string).collect::<Vec<_>>().join(" or ")
+}
 
 /// Rejects the static addresses that the service has gained since `before` and cannot have. Must be called after all
 /// writes of a transaction, so that services can swap addresses.
 pub fn check(before: &View, view: &View, id: &str) -> Result<(), ApiError> {
     let Some(service) = view.get::<Service>(id) else { return Ok(()) };
+    let stored = before.get::<Service>(id);
+
     for config in service.networks().iter().filter(|config| config.has_static_address()) {
         let Some(network) = view.get::<Network>(&config.target) else { continue };
-        let stored = before.get::<Service>(id);
         for address in config.static_addresses() {
-            let describe = |problem: String| {
-                let (service, network) = (service.name(), network.name());
-                format!(
-                    "service {service}: static address {address} in network {network} {problem}"
-                )
-            };
-            check_subnet(network, config, address).map_err(|p| ApiError::Invalid(describe(p)))?;
-            if stored.is_some_and(|stored| reserves(stored, network, address)) {
-                continue;
-            }
-            if let Some(user) = find_user(view, service, network, address) {
-                return Err(ApiError::Conflict(describe(format!("is already in use by {user}"))));
+            let subject = format!(
+                "service {}: static address {address} in network {}",
+                service.name(),
+                network.name()
+            );
+            check_subnet(network, config, address)
+                .map_err(|error| ApiError::Invalid(format!("{subject} {error}")))?;
+
+            let is_new = !stored.is_some_and(|stored| reserves(stored, network, address));
+            if is_new && let Some(user) = find_user(view, service, network, address) {
+                return Err(ApiError::Conflict(format!("{subject} is already in use by {user}")));
             }
         }
     }
     Ok(())
 }
 
-/// Checks that the network can assign the address to a task. The error completes a sentence about the address.
+/// Checks that the network can assign the address to a task.
 fn check_subnet(
     network: &Network,
     config: &NetworkAttachmentConfig,
     address: IpAddr,
-) -> Result<(), String> {
+) -> Result<(), AddressError> {
     if network.is_configured_per_node() {
-        return Err("is not supported, because each node has its own subnet".into());
+        return Err(AddressError::PerNodeSubnets);
     }
+
     let gateway = match address {
         IpAddr::V4(address) => IpAddr::V4(check_ipv4(network, address)?),
         IpAddr::V6(address) => IpAddr::V6(check_ipv6(network, config, address)?),
     };
     if address == gateway {
-        return Err("is the address of the gateway".into());
+        return Err(AddressError::Gateway);
     }
+
     let mut excluded = network.spec.iter().flat_map(|spec| &spec.ipam).flat_map(|c| &c.reserved);
     match excluded.find(|(_, other)| other.parse() == Ok(address)) {
-        Some((owner, _)) => Err(format!("is reserved as the auxiliary address {owner}")),
+        Some((owner, _)) => Err(AddressError::Auxiliary(owner.clone())),
         None => Ok(()),
     }
 }
 
 /// Returns the gateway if the address is a host address in one of the subnets.
-fn check_ipv4(network: &Network, address: Ipv4Addr) -> Result<Ipv4Addr, String> {
+fn check_ipv4(network: &Network, address: Ipv4Addr) -> Result<Ipv4Addr, AddressError> {
     let configured = network.configured_subnets();
     let subnets = if configured.is_empty() { network.subnets() } else { configured };
     let Some(first) = subnets.first() else {
-        return Err("requires a subnet: set ipam.config or --subnet for the network".into());
+        return Err(AddressError::NoIpv4Subnet);
     };
+
     let Some(subnet) = subnets.iter().find(|subnet| subnet.contains(&address)) else {
-        let subnets: Vec<String> = subnets.iter().map(ToString::to_string).collect();
-        return Err(format!("is not in its subnet {}", subnets.join(" or ")));
+        return Err(AddressError::OutsideIpv4Subnets(subnets));
     };
     if address == subnet.network() || address == subnet.broadcast() {
-        return Err(format!("is not a host address of subnet {subnet}"));
+        return Err(AddressError::NotIpv4Host(*subnet));
     }
+
     let lowest = Ipv4Addr::from_bits(first.network().to_bits() | 1);
     Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(lowest))
 }
@@ -81,26 +111,35 @@ fn check_ipv6(
     network: &Network,
     config: &NetworkAttachmentConfig,
     address: Ipv6Addr,
-) -> Result<Ipv6Addr, String> {
+) -> Result<Ipv6Addr, AddressError> {
     let mut ipam = network.spec.iter().flat_map(|spec| &spec.ipam);
     let configured = ipam.find_map(|config| config.subnet.parse::<Ipv6Net>().ok());
     let Some(net) = network.ipv6_subnet().or(configured) else {
-        return Err("requires an IPv6 subnet: enable IPv6 and set a subnet for the network".into());
+        return Err(AddressError::NoIpv6Subnet);
     };
+
     if !net.contains(&address) || address == net.network() {
-        return Err(format!("is not a host address of its subnet {net}"));
+        return Err(AddressError::NotIpv6Host(net));
     }
-    // Subnets that are allocated later come from a private range by default.
-    let is_allocatable = |ipv4: &Ipv4Addr| {
-        network.claimed_subnets().iter().any(|subnet| subnet.contains(ipv4))
-            || (network.configured_subnets().is_empty() && ipv4.is_private())
-    };
-    let embedded = subnet::embedded_ipv4(net, address).filter(is_allocatable);
-    if let Some(ipv4) = embedded.filter(|ipv4| config.static_ipv4() != Some(*ipv4)) {
-        return Err(format!("is reserved for the endpoint with the IPv4 address {ipv4}"));
+
+    // An endpoint's IPv6 address embeds its IPv4 address. If the static address embeds one that the
+    // network could assign to another endpoint, that endpoint would get the same IPv6 address.
+    if let Some(ipv4) = subnet::embedded_ipv4(net, address)
+        && may_allocate(network, ipv4)
+        && config.static_ipv4() != Some(ipv4)
+    {
+        return Err(AddressError::DerivedFromIpv4(ipv4));
     }
+
     let lowest = Ipv6Addr::from_bits(net.network().to_bits() | 1);
     Ok(gateways(network).find_map(|gateway| gateway.parse().ok()).unwrap_or(lowest))
+}
+
+/// Returns whether `address` is in a subnet of the network, now or after a later allocation.
+fn may_allocate(network: &Network, address: Ipv4Addr) -> bool {
+    // Subnets that are allocated later come from a private range by default.
+    network.claimed_subnets().iter().any(|subnet| subnet.contains(&address))
+        || (network.configured_subnets().is_empty() && address.is_private())
 }
 
 /// Returns the allocated gateways of both families, followed by the requested ones.
@@ -117,30 +156,39 @@ fn reserves(service: &Service, network: &Network, address: IpAddr) -> bool {
 /// Describes the object that has the address and is not about to release it. The tasks of `service` pass it on.
 fn find_user(view: &View, service: &Service, network: &Network, address: IpAddr) -> Option<String> {
     let is_match = |id: &str, other: &str| id == network.id && other.parse() == Ok(address);
-    let is_kept = |other: &Service, task: &Task| {
-        task.should_run()
-            && task.spec_version == other.spec_version
-            && holds_address(task, &network.id, address)
-    };
-    let is_attached = |other: &&Service| other.networks().iter().any(|c| c.target == network.id);
-    let mut others = view.all::<Service>().filter(is_attached);
-    let by_service = others.find(|other| {
+
+    for other in view.all::<Service>() {
+        if !other.networks().iter().any(|config| config.target == network.id) {
+            continue;
+        }
+
         let mut vips = other.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
-        let is_held = || {
-            reserves(other, network, address)
-                || view.tasks_by_service(&other.id).any(|task| is_kept(other, task))
-        };
-        vips.any(|vip| is_match(&vip.network_id, &vip.address))
-            || (other.id != service.id && is_held())
-    });
-    by_service.map(|other| format!("service {}", other.name())).or_else(|| {
-        view.all::<Node>().find_map(|node| {
-            if node.attachments.iter().any(|a| is_match(&a.network_id, &a.address)) {
-                return Some(format!("node {}", node.hostname()));
-            }
-            let mut containers = node.container_attachments.iter();
-            let has_container = containers.any(|c| is_match(&c.network_id, &c.address));
-            has_container.then(|| format!("a container on node {}", node.hostname()))
+        let is_vip = vips.any(|vip| is_match(&vip.network_id, &vip.address));
+        if is_vip || (other.id != service.id && keeps_address(view, other, network, address)) {
+            return Some(format!("service {}", other.name()));
+        }
+    }
+
+    for node in view.all::<Node>() {
+        if node.attachments.iter().any(|own| is_match(&own.network_id, &own.address)) {
+            return Some(format!("node {}", node.hostname()));
+        }
+
+        let mut containers = node.container_attachments.iter();
+        if containers.any(|container| is_match(&container.network_id, &container.address)) {
+            return Some(format!("a container on node {}", node.hostname()));
+        }
+    }
+    None
+}
+
+/// Returns whether the service reserves the address, or has it in a task that is not being
+/// replaced.
+fn keeps_address(view: &View, service: &Service, network: &Network, address: IpAddr) -> bool {
+    reserves(service, network, address)
+        || view.tasks_by_service(&service.id).any(|task| {
+            task.should_run()
+                && task.spec_version == service.spec_version
+                && holds_address(task, &network.id, address)
         })
-    })
 }

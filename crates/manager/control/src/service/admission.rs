@@ -13,26 +13,39 @@ use crate::write::ImageAdmission;
 /// possible for a service that violates the policy.
 pub fn is_required(stored: Option<&Service>, spec: &ServiceSpec) -> bool {
     let Some(stored) = stored else { return true };
-    let template = |spec: &ServiceSpec| without_empty_sections(spec.clone()).task;
-    let is_same = |other: &ServiceSpec| template(other) == template(spec);
     let is_stopped = stored.is_stopped();
+
     // The stable version of a canary release is still running.
-    if !is_stopped && stored.canary.is_some() && stored.previous_spec.as_ref().is_some_and(is_same)
+    if !is_stopped
+        && stored.canary.is_some()
+        && has_same_template(stored.previous_spec.as_ref(), spec)
     {
         return false;
     }
+
     // The leader must be able to renew the certificate of the cluster registry.
-    let names = |spec: &ServiceSpec| spec.container().map(|c| Vec::from_iter(c.images()).join(" "));
-    if stack::is_system(stored.labels()) && stored.spec.as_ref().and_then(names) == names(spec) {
+    if stack::is_system(stored.labels())
+        && stored.spec.as_ref().and_then(image_names) == image_names(spec)
+    {
         return false;
     }
+
     // Any update resumes a paused one, and runs a job again.
     let remains_scheduled = stored.schedule().is_some() && spec.schedule.is_some();
     let starts_tasks = stored.is_update_paused() || (stored.is_job() && !remains_scheduled);
     // With autoscaling, a request starts the service.
     let is_started = is_stopped
         && (spec.mode != Some(stored.mode()) || spec.autoscale.as_ref() != stored.autoscale());
-    starts_tasks || is_started || !stored.spec.as_ref().is_some_and(is_same)
+    starts_tasks || is_started || !has_same_template(stored.spec.as_ref(), spec)
+}
+
+fn has_same_template(stored: Option<&ServiceSpec>, spec: &ServiceSpec) -> bool {
+    let Some(stored) = stored else { return false };
+    without_empty_sections(stored.clone()).task == without_empty_sections(spec.clone()).task
+}
+
+fn image_names(spec: &ServiceSpec) -> Option<String> {
+    Some(Vec::from_iter(spec.container()?.images()).join(" "))
 }
 
 /// Admits the images of a service that is about to be written. `view` still shows its stored version, if any.
@@ -46,6 +59,8 @@ pub fn check(
     if has_rules && service.spec.as_ref().is_some_and(|spec| is_required(stored, spec)) {
         admission.admit(view, service)?;
     }
+
+    // Drop the evidence for images that no revision uses.
     let mut evidence = std::mem::take(&mut service.image_evidence);
     evidence.retain(|image, _| images(service).any(|used| used == image));
     service.image_evidence = evidence;

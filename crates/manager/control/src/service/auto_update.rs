@@ -27,20 +27,24 @@ pub fn update_image(
         Some(last) => (last.declared_image.clone(), last.declared_platforms.clone()),
         None => (previous_image.clone(), auto_update::platforms(&spec)),
     };
+
     set_image(&mut spec, image, platforms);
     context.admission().pin(&mut spec);
     let mut service = apply_spec(service, spec, now)?;
+
     // The restrictions of an operator's image apply to its successors.
     if let Some(access) = service.image_access.get(&previous_image).copied() {
         service.image_access.insert(image.to_owned(), access);
     }
-    // So do those of a mounted image that admission has pinned.
-    let pinned =
-        service.image_access.iter().filter_map(|(i, a)| Some((context.admission().pinned(i)?, *a)));
-    let pinned: Vec<(String, i32)> = pinned.collect();
-    service.image_access.extend(pinned);
+    // The same holds for a mounted image that admission has just pinned to a digest.
+    for (reference, access) in service.image_access.clone() {
+        if let Some(pinned) = context.admission().pinned(&reference) {
+            service.image_access.insert(pinned, access);
+        }
+    }
     image_access::remove_unused(&mut service);
     admission::check(context.admission(), view, &mut service)?;
+
     service.auto_update_status = Some(AutoUpdateStatus {
         declared_image,
         declared_platforms,
@@ -55,22 +59,33 @@ pub fn update_image(
 /// Records the images that a stack rollback has replaced since `before`, so that they are not deployed again automatically.
 pub fn record_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
-        let service = tx.view().get::<Service>(&old.id).filter(|s| s.auto_update().is_some());
-        let Some(mut service) = service.cloned() else { continue };
+        let Some(service) = tx.view().get::<Service>(&old.id) else { continue };
         let (Some(replaced), Some(restored)) = (&old.spec, &service.spec) else { continue };
-        let (image, restored_image) = (auto_update::image(replaced), auto_update::image(restored));
-        // Later deployments keep the recorded image, so an operator must not be able to record one of another repository.
-        let repository = |name: &str| ImageRef::parse(name).ok().map(|name| name.familiar_name());
-        if image != restored_image && repository(image) == repository(restored_image) {
-            service.auto_update_status = Some(AutoUpdateStatus {
-                declared_image: restored_image.to_owned(),
-                declared_platforms: auto_update::platforms(restored),
-                previous_image: restored_image.to_owned(),
-                image: image.to_owned(),
-                ..AutoUpdateStatus::default()
-            });
-            tx.update(service)?;
+        if service.auto_update().is_none() {
+            continue;
         }
+
+        // Later deployments keep the recorded image, so an operator must not be able to record one
+        // of another repository.
+        let image = auto_update::image(replaced);
+        let restored_image = auto_update::image(restored);
+        if image == restored_image || repository(image) != repository(restored_image) {
+            continue;
+        }
+
+        let status = AutoUpdateStatus {
+            declared_image: restored_image.to_owned(),
+            declared_platforms: auto_update::platforms(restored),
+            previous_image: restored_image.to_owned(),
+            image: image.to_owned(),
+            ..AutoUpdateStatus::default()
+        };
+        let service = Service { auto_update_status: Some(status), ..service.clone() };
+        tx.update(service)?;
     }
     Ok(())
+}
+
+fn repository(image: &str) -> Option<String> {
+    ImageRef::parse(image).ok().map(|reference| reference.familiar_name())
 }

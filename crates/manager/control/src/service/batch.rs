@@ -45,13 +45,16 @@ impl BatchLimiter {
 
     /// Records a write to the service `id`. Fails if the batch already contains the service or exceeds [`MAX_LIST_ENTRIES`].
     pub fn add(&mut self, view: &View, id: &str) -> Result<(), ApiError> {
-        let Some(service) = view.get::<Service>(id).filter(|_| self.is_limited) else {
+        if !self.is_limited {
             return Ok(());
-        };
+        }
+        let Some(service) = view.get::<Service>(id) else { return Ok(()) };
+
         if !self.ids.insert(id.to_owned()) {
             let name = service.name();
             return Err(ApiError::Invalid(format!("the request changes service {name} twice")));
         }
+
         self.list_entries += service.spec.as_ref().map_or(0, validate::count_list_entries);
         if self.list_entries > MAX_LIST_ENTRIES {
             return Err(ApiError::Invalid(format!(

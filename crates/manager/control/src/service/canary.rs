@@ -23,20 +23,26 @@ pub(super) fn update_state(before: &Service, service: &mut Service) {
         service.canary = starts.then_some(fresh);
         return;
     };
+
     // An update that restores the stable version is an ordinary change of the spec.
     if !is_new_version(before.previous_spec.as_ref(), service.spec.as_ref()) {
         return;
     }
+
     let mut stable = before.previous_spec.clone().unwrap_or_default();
     if service.replicas() != before.replicas() {
         stable.mode = Some(service.mode());
     }
     service.previous_spec = Some(stable);
     service.previous_spec_version = before.previous_spec_version;
-    let steps = |service: &Service| service.canary_config().map(|config| config.steps.clone());
-    if service.spec_version != before.spec_version || steps(service) != steps(before) {
+
+    let steps = service.canary_config().map(|config| &config.steps);
+    let steps_before = before.canary_config().map(|config| &config.steps);
+    if service.spec_version != before.spec_version || steps != steps_before {
+        // New tasks or new steps restart the release.
         state = fresh;
     } else if before.is_update_paused() {
+        // An update resumes a paused release at its current step.
         state = CanaryState { step: state.step, percent: state.percent, ..fresh };
     } else {
         service.update_status.clone_from(&before.update_status);
@@ -46,11 +52,12 @@ pub(super) fn update_state(before: &Service, service: &mut Service) {
 
 /// Returns whether the tasks differ in more than their placement or a forced restart.
 fn is_new_version(old: Option<&ServiceSpec>, new: Option<&ServiceSpec>) -> bool {
-    let version = |spec: Option<&ServiceSpec>| {
-        let task = super::canonical::without_empty_sections(spec?.clone()).task?;
-        Some(TaskSpec { force_update: 0, placement: None, ..task })
-    };
-    version(old) != version(new)
+    compared_template(old) != compared_template(new)
+}
+
+fn compared_template(spec: Option<&ServiceSpec>) -> Option<TaskSpec> {
+    let task = super::canonical::without_empty_sections(spec?.clone()).task?;
+    Some(TaskSpec { force_update: 0, placement: None, ..task })
 }
 
 /// Returns why a service cannot be the stable version of a comparison.
@@ -75,7 +82,11 @@ pub fn warning(before: &View, service: &Service) -> Option<String> {
         && service.canary.is_none()
         && service.update_state() != UpdateState::RollbackStarted
         && is_new_version(old.spec.as_ref(), service.spec.as_ref());
-    let reason = obstacle(old).filter(|_| is_skipped)?;
+    if !is_skipped {
+        return None;
+    }
+
+    let reason = obstacle(old)?;
     Some(format!("this update is not a canary release, because {reason}"))
 }
 
@@ -83,10 +94,10 @@ pub fn warning(before: &View, service: &Service) -> Option<String> {
 /// must not wait for traffic.
 pub fn skip_for_rollback(tx: &mut Transaction, before: &View, stack: &str) -> Result<(), ApiError> {
     for old in members::<Service>(before, stack) {
-        let service = tx.view().get::<Service>(&old.id);
-        let started = service.filter(|s| s.canary.is_some() && s.spec_version != old.spec_version);
-        if let Some(service) = started.cloned() {
-            tx.update(Service { canary: None, ..service })?;
+        let Some(service) = tx.view().get::<Service>(&old.id) else { continue };
+        if service.canary.is_some() && service.spec_version != old.spec_version {
+            let service = Service { canary: None, ..service.clone() };
+            tx.update(service)?;
         }
     }
     Ok(())

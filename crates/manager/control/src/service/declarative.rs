@@ -36,6 +36,7 @@ impl<'a> ServiceApplier<'a> {
     ) -> Result<AppliedService, ApiError> {
         let name = desired.name().to_owned();
         let Service { id, spec, registry_auth, image_access, dns_scope, .. } = desired;
+
         let (id, action) = match tx.view().by_name::<Service>(&name) {
             None => {
                 let new = Service { id: id.clone(), spec, registry_auth, ..Service::default() };
@@ -44,8 +45,9 @@ impl<'a> ServiceApplier<'a> {
             }
             Some(stored) => {
                 let id = stored.id.clone();
+                // Credentials are passed on only if they have changed.
                 let registry_auth =
-                    registry_auth.filter(|a| stored.registry_auth.as_ref() != Some(a));
+                    registry_auth.filter(|auth| stored.registry_auth.as_ref() != Some(auth));
                 let request = UpdateServiceRequest {
                     service_id: id.clone(),
                     registry_auth,
@@ -55,6 +57,7 @@ impl<'a> ServiceApplier<'a> {
                 };
                 let spec = spec.map(|spec| with_runtime_state(spec, stored));
                 let update = ServiceUpdate { request, spec };
+
                 let is_noop = update.is_noop(self.context, tx.view())?;
                 if !is_noop || update.request.registry_auth.is_some() {
                     update.execute(self.context, tx, self.now)?;
@@ -62,17 +65,19 @@ impl<'a> ServiceApplier<'a> {
                 (id, (!is_noop).then_some(ChangeAction::Updated))
             }
         };
+
         self.limiter.add(tx.view(), &id)?;
+
         // An admin who restores a spec that an operator wrote must not lift the operator's restrictions.
         let restores_restrictions = action.is_some()
             && restricted_client(self.context.client.as_ref()).is_none()
             && (dns_scope.is_some() || !image_access.is_empty());
         if restores_restrictions {
             let mut service = tx.view().resolve::<Service>(&id)?.clone();
-            let pinned = |(image, access): (String, i32)| {
-                (self.context.admission().pinned(&image).unwrap_or(image), access)
-            };
-            service.image_access.extend(image_access.into_iter().map(pinned));
+            for (image, access) in image_access {
+                let image = self.context.admission().pinned(&image).unwrap_or(image);
+                service.image_access.insert(image, access);
+            }
             service.dns_scope = dns_scope.or(service.dns_scope);
             tx.update(service)?;
         }

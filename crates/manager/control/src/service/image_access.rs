@@ -5,12 +5,13 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::image_access::ImagePolicy;
-use swarm_api::{ApiClient, ClientRole, ContainerSpec, ImageAccess, Service, ServiceSpec};
+use swarm_api::{ApiClient, ContainerSpec, ImageAccess, Service, ServiceSpec};
 use swarm_raft_store::View;
 use swarm_reference::ImageRef;
 
 use crate::context::{ControlContext, stored_cluster};
 use crate::operator::ownership::Stacks;
+use crate::operator::restricted_client;
 
 /// Updates `service.image_access` for a service that is about to be written. `view` still shows its stored version, if any.
 ///
@@ -22,23 +23,31 @@ pub fn update_records(
     is_rollback: bool,
 ) -> Result<(), ApiError> {
     let stored = view.get::<Service>(&service.id);
-    let is_added = |image: &&str| !stored.into_iter().flat_map(current_images).any(|i| i == *image);
-    let added: Vec<String> = current_images(service).filter(is_added).map(str::to_owned).collect();
+    let stored_images: Vec<&str> = stored.into_iter().flat_map(current_images).collect();
+    let added: Vec<String> = current_images(service)
+        .filter(|image| !stored_images.contains(image))
+        .map(str::to_owned)
+        .collect();
+
     for image in added {
-        // An image that admission has pinned gets the record of the reference that the client selected.
+        // Admission may have pinned the reference that the client selected to a digest. The record
+        // is decided for the selected reference, and then copied to the pinned one.
         let selected = context.admission().unpinned(&image).unwrap_or_else(|| image.clone());
-        match context.client.as_ref().filter(|client| client.role() != ClientRole::Admin) {
-            _ if !is_added(&selected.as_str()) => {}
-            Some(operator) => record_operator_image(operator, view, stored, service, &selected)?,
-            None if is_rollback => {}
-            None => {
+
+        if !stored_images.contains(&selected.as_str()) {
+            if let Some(operator) = restricted_client(context.client.as_ref()) {
+                record_operator_image(operator, view, stored, service, &selected)?;
+            } else if !is_rollback {
+                // An admin who selects the image lifts the restrictions of an earlier operator.
                 service.image_access.retain(|name, _| *name != selected && *name != image);
             }
         }
+
         if let Some(access) = service.image_access.get(&selected).copied() {
             service.image_access.insert(image, access);
         }
     }
+
     remove_unused(service);
     Ok(())
 }
@@ -63,13 +72,16 @@ fn record_operator_image(
     let is_same_repository = current.filter_map(|i| ImageRef::parse(i).ok()).any(|current| {
         current.registry == parsed.registry && current.repository == parsed.repository
     });
+
     if stored.is_some() && !is_same_repository {
         // The credentials may belong to an admin and grant access beyond the original repository.
         service.registry_auth = None;
     }
+
     if stored.is_some_and(|stored| images(stored).any(|existing| existing == image)) {
         return Ok(());
     }
+
     let rule = image_rule(view)?;
     let access = rule.access(operator, &parsed);
     let is_foreign = access == ImageAccess::Registry && rule.is_in_cluster_registry(&parsed);

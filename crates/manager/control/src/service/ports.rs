@@ -44,6 +44,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
         view.all::<Node>().filter(|node| node.role() == NodeRole::Manager).collect();
     for port in added {
         let number = port.published;
+
         // VXLAN uses the first port, encrypted networks the next one.
         let is_data_path =
             data_path_port != 0 && (data_path_port..=data_path_port + 1).contains(&number);
@@ -51,6 +52,7 @@ fn check_reserved(view: &View, added: &[&PortConfig]) -> Result<(), ApiError> {
             let message = format!("port {number}/udp cannot be published: overlay networks use it");
             return Err(ApiError::Conflict(message));
         }
+
         if let Some((node, purpose)) =
             managers.iter().find_map(|n| Some((n, daemon_port_purpose(n, port)?)))
         {
@@ -71,11 +73,18 @@ pub fn daemon_port_warning(view: &View, service: &Service) -> Option<String> {
         .filter(|port| port.published != 0 && port.protocol() == Protocol::Tcp)
         .map(|port| (port.published, port))
         .collect();
-    view.all::<Node>().take_while(|_| !ports.is_empty()).find_map(|node| {
+
+    if ports.is_empty() {
+        return None;
+    }
+
+    view.all::<Node>().find_map(|node| {
         let description = node.description.as_ref()?;
-        let listen = description.listen_addr.parse::<SocketAddr>().map(|addr| addr.port().into());
-        let mut numbers = description.client_ports.iter().copied().chain(listen.ok());
-        let port = numbers.find_map(|number| ports.get(&number))?;
+        let listen_port =
+            description.listen_addr.parse::<SocketAddr>().ok().map(|addr| u32::from(addr.port()));
+        let mut daemon_ports = description.client_ports.iter().copied().chain(listen_port);
+        let port = daemon_ports.find_map(|number| ports.get(&number))?;
+
         Some(format!(
             "node {} uses port {}/tcp for {}: these connections may reach the service instead",
             node.hostname(),
@@ -93,12 +102,20 @@ pub fn check_conflicts(before: &View, view: &View, id: &str) -> Result<(), ApiEr
     if fixed.is_empty() {
         return Ok(());
     }
+
     let mut existing = PublishedPorts::default();
-    before.get::<Service>(id).into_iter().flat_map(Service::ports).for_each(|p| existing.insert(p));
-    let is_added = |port: &&PortConfig| !existing.conflicts(port).any(|old| old == *port);
-    check_reserved(view, &fixed.iter().copied().filter(is_added).collect::<Vec<_>>())?;
+    for port in before.get::<Service>(id).map(Service::ports).unwrap_or_default() {
+        existing.insert(port);
+    }
+    let mut added = fixed.clone();
+    added.retain(|port| !existing.conflicts(port).any(|old| old == *port));
+    check_reserved(view, &added)?;
+
     let mut requested = PublishedPorts::default();
-    fixed.into_iter().for_each(|port| requested.insert(port));
+    for port in fixed {
+        requested.insert(port);
+    }
+
     let name = spec.name();
     for other in view.all::<Service>().filter(|s| s.id != id) {
         for used in other.reserved_ports() {

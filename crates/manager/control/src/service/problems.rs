@@ -25,6 +25,7 @@ const HOST_USER_NAMESPACE: Kind = Kind::new(
     "A service has fallen back to the user namespace of the host.",
 );
 
+/// Reports services that lack running tasks or a private user namespace.
 pub struct RunningTasks;
 
 impl Check<View> for RunningTasks {
@@ -59,6 +60,7 @@ const EARLIER_JOB_RUN_FAILED: Kind = Kind::new(
 )
 .notifies(EventType::JobFailed);
 
+/// Reports each failed run in the history of a job.
 pub struct JobRuns;
 
 impl Check<View> for JobRuns {
@@ -92,6 +94,7 @@ const SERVICE_ROLLED_BACK: Kind =
     Kind::new("service-rolled-back", Severity::Event, "A service was rolled back.")
         .notifies(EventType::Rollback);
 
+/// Reports failed updates and rollbacks of services other than jobs.
 pub struct Deployments;
 
 impl Check<View> for Deployments {
@@ -115,6 +118,7 @@ impl Check<View> for Deployments {
                     )
                     .occurrence(status.started_index);
             }
+
             if let Some(cause) = deploy_failure(view, service) {
                 report
                     .add(&DEPLOY_FAILED, Object::of(service), cause, see_tasks(service))
@@ -126,19 +130,23 @@ impl Check<View> for Deployments {
 
 /// Returns the reason why the current spec of a service will not converge without intervention.
 fn deploy_failure(view: &View, service: &Service) -> Option<String> {
-    let tasks = || view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task));
-    let last_failure = tasks().filter(|task| task.has_failed()).max_by_key(|task| task.version());
+    let tasks: Vec<&Task> =
+        view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task)).collect();
+    let last_failure =
+        tasks.iter().copied().filter(|task| task.has_failed()).max_by_key(|task| task.version());
     if last_failure.is_none() && !service.is_update_paused() {
         return None;
     }
+
     let cause = last_failure.map(Task::describe_failure).unwrap_or_default();
     let rollout = service_status(view, service).rollout?;
     match rollout.state() {
         State::Paused if !cause.is_empty() => Some(format!("{}: {cause}", rollout.reason)),
         State::Paused | State::Failed => Some(rollout.reason),
-        _ => tasks()
-            .any(|task| task.consecutive_failures >= CRASH_LOOP_FAILURES)
-            .then(|| format!("tasks keep failing: {cause}")),
+        _ if tasks.iter().any(|task| task.consecutive_failures >= CRASH_LOOP_FAILURES) => {
+            Some(format!("tasks keep failing: {cause}"))
+        }
+        _ => None,
     }
 }
 

@@ -19,7 +19,9 @@ use crate::secret_config::SecretOrConfig;
 pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     resolve_networks(view, &mut spec)?;
     restore_credentials(view, &mut spec)?;
-    let (mut file_bytes, mut variable_sources) = (0, BTreeSet::new());
+
+    let mut file_bytes = 0;
+    let mut variable_sources = BTreeSet::new();
     if let Some(container) = spec.task.as_mut().and_then(|t| t.container.as_mut()) {
         for secret in &mut container.secrets {
             let stored = by_id_or_name::<Secret>(view, &secret.secret_id, &secret.secret_name)?;
@@ -29,12 +31,14 @@ pub fn service(view: &View, mut spec: ServiceSpec) -> Result<ServiceSpec, ApiErr
             }
             set_reference(stored, &mut secret.secret_id, &mut secret.secret_name);
         }
+
         for config in &mut container.configs {
             let stored = by_id_or_name::<Config>(view, &config.config_id, &config.config_name)?;
             file_bytes += stored.spec.as_ref().map_or(0, |spec| spec.data.len());
             set_reference(stored, &mut config.config_id, &mut config.config_name);
         }
     }
+
     if file_bytes > limits::MAX_TASK_FILE_BYTES {
         return Err(ApiError::Invalid(format!(
             "service {}: its secrets and configs total {file_bytes} bytes; the limit is {}",
@@ -52,14 +56,20 @@ pub fn check_variables(
     spec: &ServiceSpec,
 ) -> Result<(), ApiError> {
     let Some(container) = spec.container() else { return Ok(()) };
-    let stored = |reference: &SecretReference| view.get::<Secret>(&reference.secret_id);
+
     // An error would reveal properties of the data.
-    let mut secrets = env_secret::references(container).filter_map(|(secret, _)| stored(secret));
-    secrets.try_for_each(|secret| check_readable(client, secret))?;
-    let data =
-        |reference: &SecretReference| Some(stored(reference)?.spec.as_ref()?.data.as_slice());
-    let invalid = |error| ApiError::Invalid(format!("service {}: {error}", spec.name()));
-    env_secret::resolve(container, data).map(drop).map_err(invalid)
+    for (reference, _) in env_secret::references(container) {
+        if let Some(secret) = view.get::<Secret>(&reference.secret_id) {
+            check_readable(client, secret)?;
+        }
+    }
+
+    env_secret::resolve(container, |reference: &SecretReference| {
+        let secret = view.get::<Secret>(&reference.secret_id)?;
+        Some(secret.spec.as_ref()?.data.as_slice())
+    })
+    .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
+    Ok(())
 }
 
 /// Completes a reference. One that predates an update of the data keeps its name, because a change would replace the tasks.
@@ -79,6 +89,7 @@ fn restore_credentials(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiErr
         swarm_spec::log_driver::credentials::restore(&mut task.log_driver, stored)
             .map_err(|error| ApiError::Invalid(error.to_string()))?;
     }
+
     swarm_spec::route::restore_redacted(spec, stored)
         .map_err(|error| ApiError::Invalid(format!("service {}: {error}", spec.name())))?;
     volume_credentials::restore_redacted(spec, stored)
@@ -91,26 +102,32 @@ fn by_id_or_name<'a, T: SecretOrConfig>(
     id: &str,
     name: &str,
 ) -> Result<&'a T, ApiError> {
-    let result = if id.is_empty() { view.resolve::<T>(name) } else { view.resolve::<T>(id) };
-    // As in SwarmKit, the spec is invalid: the status for a missing object would refer to the service.
-    let not_found =
-        |reference: &str| ApiError::Invalid(format!("{} not found: {reference}", T::NOUN));
-    let stored = result.map_err(|error| match error {
+    let noun = T::NOUN;
+    let has_id_and_name = !id.is_empty() && !name.is_empty();
+
+    // As in SwarmKit, a missing object makes the spec invalid. `NotFound` would tell the client
+    // that the service does not exist.
+    let stored = match view.resolve::<T>(if id.is_empty() { name } else { id }) {
+        Ok(stored) => stored,
         // The spec was read before the object was removed, or is an earlier revision.
-        ResolveError::NotFound { .. } if !id.is_empty() && !name.is_empty() => {
-            let (noun, is_recreated) = (T::NOUN, view.resolve::<T>(name).is_ok());
-            let hint = format!(
-                ", and a new one has the same name: use 'service update --{noun}-add {name}' to \
-                 add it to the service"
-            );
-            let hint = if is_recreated { hint } else { String::new() };
-            ApiError::Invalid(format!("{noun} not found: {name} ({id}) was removed{hint}"))
+        Err(ResolveError::NotFound { .. }) if has_id_and_name => {
+            let mut message = format!("{noun} not found: {name} ({id}) was removed");
+            if view.resolve::<T>(name).is_ok() {
+                message.push_str(&format!(
+                    ", and a new one has the same name: use 'service update --{noun}-add {name}' \
+                     to add it to the service"
+                ));
+            }
+            return Err(ApiError::Invalid(message));
         }
-        ResolveError::NotFound { reference, .. } => not_found(&reference),
-        error => error.into(),
-    })?;
-    if !id.is_empty() && !name.is_empty() && stored.name() != name && stored.version_of() != name {
-        return Err(not_found(name));
+        Err(ResolveError::NotFound { reference, .. }) => {
+            return Err(ApiError::Invalid(format!("{noun} not found: {reference}")));
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    if has_id_and_name && stored.name() != name && stored.version_of() != name {
+        return Err(ApiError::Invalid(format!("{noun} not found: {name}")));
     }
     Ok(stored)
 }
@@ -121,59 +138,64 @@ fn resolve_networks(view: &View, spec: &mut ServiceSpec) -> Result<(), ApiError>
         let message = "ports cannot be published in ingress mode: no ingress network is present";
         return Err(ApiError::Conflict(message.into()));
     }
+
     let has_host_port = spec.ports().iter().any(|port| !port.is_ingress());
     let Some(task) = &mut spec.task else { return Ok(()) };
     let mut attached: Vec<&Network> = Vec::new();
     for attachment in &mut task.networks {
-        let reference = attachment.target.clone();
-        if !name::is_predefined_network(&reference) {
-            let network = view.resolve::<Network>(&reference)?;
-            if network.is_ingress() {
-                let message = "service cannot be explicitly attached to the ingress network";
-                return Err(ApiError::Invalid(message.into()));
-            }
-            attachment.target.clone_from(&network.id);
-            if attached.iter().any(|other| other.id == network.id) {
-                continue;
-            }
-            if let Some((other, subnet, other_subnet)) =
-                network::find_overlap(network, attached.iter().copied())
-            {
-                return Err(ApiError::Conflict(format!(
-                    "a service cannot attach to both network {} and network {}: subnets \
-                     {subnet} and {other_subnet} overlap",
-                    network.name(),
-                    other.name()
-                )));
-            }
-            attached.push(network);
+        if name::is_predefined_network(&attachment.target) {
+            continue;
         }
+
+        let network = view.resolve::<Network>(&attachment.target)?;
+        if network.is_ingress() {
+            let message = "service cannot be explicitly attached to the ingress network";
+            return Err(ApiError::Invalid(message.into()));
+        }
+        attachment.target.clone_from(&network.id);
+
+        if attached.iter().any(|other| other.id == network.id) {
+            continue;
+        }
+        if let Some((other, subnet, other_subnet)) =
+            network::find_overlap(network, attached.iter().copied())
+        {
+            return Err(ApiError::Conflict(format!(
+                "a service cannot attach to both network {} and network {}: subnets {subnet} and \
+                 {other_subnet} overlap",
+                network.name(),
+                other.name()
+            )));
+        }
+        attached.push(network);
     }
+
     check_unique_addresses(&task.networks)?;
     task.networks = merge_duplicates(std::mem::take(&mut task.networks));
-    let is_lan = |network: &&Network| network.driver().is_lan();
-    match attached.iter().find(|network| is_lan(network)) {
-        Some(lan)
-            if has_host_port
-                && attached.iter().all(is_lan)
-                && task.networks.len() == attached.len() =>
-        {
-            Err(ApiError::Invalid(format!(
-                "ports cannot be published in host mode from network {}: tasks on this network \
-                 have their own addresses with all ports exposed",
-                lan.name()
-            )))
-        }
-        _ => Ok(()),
+
+    // `attached` omits predefined networks, so equal lengths mean that there are none.
+    let has_only_lan_networks = task.networks.len() == attached.len()
+        && attached.iter().all(|network| network.driver().is_lan());
+    if has_host_port
+        && has_only_lan_networks
+        && let Some(lan) = attached.first()
+    {
+        return Err(ApiError::Invalid(format!(
+            "ports cannot be published in host mode from network {}: tasks on this network have \
+             their own addresses with all ports exposed",
+            lan.name()
+        )));
     }
+    Ok(())
 }
 
 /// Rejects a static address on a network that is listed twice, because merging the attachments could discard it.
 fn check_unique_addresses(attachments: &[NetworkAttachmentConfig]) -> Result<(), ApiError> {
-    let is_repeated = |config: &&NetworkAttachmentConfig| {
-        attachments.iter().filter(|other| other.target == config.target).count() > 1
-    };
-    let repeated = attachments.iter().filter(|c| c.has_static_address()).find(is_repeated);
+    let repeated = attachments.iter().find(|config| {
+        config.has_static_address()
+            && attachments.iter().filter(|other| other.target == config.target).count() > 1
+    });
+
     match repeated.and_then(|config| config.static_addresses().next()) {
         Some(address) => Err(ApiError::Invalid(format!(
             "the network of static address {address} is listed more than once"

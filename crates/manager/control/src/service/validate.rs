@@ -36,31 +36,40 @@ const MAX_GENERIC_RESOURCE_COUNT: i64 = 1_000_000_000;
 pub fn service(mut spec: ServiceSpec, allow_unrunnable: bool) -> Result<ServiceSpec, ApiError> {
     let name = spec.name().to_owned();
     name::validate_service(&name).map_err(invalid)?;
-    let with_name = |error: ApiError| match error {
-        ApiError::Invalid(message) => ApiError::Invalid(format!("service {name}: {message}")),
-        ApiError::Unsupported(message) => {
-            ApiError::Unsupported(format!("service {name}: {message}"))
-        }
-        other => other,
-    };
+
     // Check size limits first, because validating large lists is slow.
-    limits::check(&spec).map_err(with_name)?;
+    limits::check(&spec).map_err(|error| with_name(&name, error))?;
+
     spec.fill_defaults();
     if let Some(policy) = &mut spec.auto_update {
         policy.interval = Some(time::to_proto(policy.period()));
     }
-    route::canonicalize_all(&mut spec.routes).map_err(|error| with_name(invalid(error)))?;
-    check(&spec).map_err(with_name)?;
+    route::canonicalize_all(&mut spec.routes).map_err(|error| with_name(&name, invalid(error)))?;
+
+    check(&spec).map_err(|error| with_name(&name, error))?;
+
     if !allow_unrunnable {
         runnable(&spec)?;
     }
     Ok(spec)
 }
 
+/// Prefixes the message of a validation error with the name of the service.
+fn with_name(name: &str, error: ApiError) -> ApiError {
+    match error {
+        ApiError::Invalid(message) => ApiError::Invalid(format!("service {name}: {message}")),
+        ApiError::Unsupported(message) => {
+            ApiError::Unsupported(format!("service {name}: {message}"))
+        }
+        other => other,
+    }
+}
+
 /// Rejects a spec whose tasks every node rejects.
 pub fn runnable(spec: &ServiceSpec) -> Result<(), ApiError> {
-    let result = spec.task.as_ref().map_or(Ok(()), |task| runnable::check(task, spec.ports()));
-    result.map_err(|error| invalid(format!("service {}: {error}", spec.name())))
+    let Some(task) = &spec.task else { return Ok(()) };
+    runnable::check(task, spec.ports())
+        .map_err(|error| invalid(format!("service {}: {error}", spec.name())))
 }
 
 /// Maximum size in bytes of a registry name, username, password or token. Cloud registry tokens are a few kilobytes.
@@ -72,8 +81,10 @@ pub(super) fn registry_auth(auth: Option<&RegistryAuth>) -> Result<(), ApiError>
     if auth.registry.is_empty() {
         return Err(invalid("registry credentials must specify a registry"));
     }
+
     let fields = [&auth.registry, &auth.username, &auth.password, &auth.identity_token];
-    if let Some(len) = fields.iter().map(|f| f.len()).max().filter(|l| *l > MAX_REGISTRY_AUTH_BYTES)
+    if let Some(len) = fields.iter().map(|field| field.len()).max()
+        && len > MAX_REGISTRY_AUTH_BYTES
     {
         return Err(invalid(format!(
             "a registry credential field is {len} bytes, which exceeds the limit of \
@@ -97,20 +108,25 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         let message = format!("too many replicas: {replicas}, the limit is {MAX_REPLICAS}");
         return Err(ApiError::Invalid(message));
     }
+
     job::check(spec)?;
-    if let Some(reason) = route::unroutable_reason(spec).filter(|_| !spec.routes.is_empty()) {
+    if !spec.routes.is_empty()
+        && let Some(reason) = route::unroutable_reason(spec)
+    {
         return Err(invalid(format!("cannot have routes: {reason}")));
     }
     if spec.is_global() && spec.task.as_ref().is_some_and(|t| t.singleton) {
         return Err(invalid("a singleton requires replicated or replicated-job mode"));
     }
+
     check_dependencies(spec)?;
     check_autoscale(spec)?;
     auto_update::validate(spec).map_err(|error| ApiError::Invalid(error.to_string()))?;
-    for (config, field) in [(&spec.update, "update"), (&spec.rollback, "rollback")] {
-        check_update_config(config.as_ref(), field)?;
-    }
+    check_update_config(spec.update.as_ref(), "update")?;
+    check_update_config(spec.rollback.as_ref(), "rollback")?;
+
     endpoint::check(spec.endpoint.as_ref())?;
+
     let task = spec.task.as_ref().ok_or_else(|| invalid("the task template is missing"))?;
     check_resources(task.resources.as_ref())?;
     check_placement(task.placement.as_ref())?;
@@ -121,8 +137,10 @@ fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     swarm_spec::canary::validate(spec).map_err(invalid)?;
     check_userns(task)?;
     check_shared_settings(spec, replicas)?;
-    let container = task.container.as_ref();
-    container::check(container.ok_or_else(|| invalid("the container spec is missing"))?)?;
+
+    let container =
+        task.container.as_ref().ok_or_else(|| invalid("the container spec is missing"))?;
+    container::check(container)?;
     templates::check(spec)?;
     volume_policy::check(spec)
 }
@@ -133,6 +151,7 @@ fn check_shared_settings(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiErr
     if access.is_some_and(|access| access.joined_services().contains(spec.name())) {
         return Err(invalid("a service cannot join its own namespaces"));
     }
+
     let mut interfaces = spec.networks().iter().filter_map(|network| network.interface.as_ref());
     let has_many_tasks = replicas > 1 || spec.is_global() || spec.autoscale.is_some();
     if has_many_tasks && interfaces.any(|interface| !interface.mac_address.is_empty()) {
@@ -143,11 +162,12 @@ fn check_shared_settings(spec: &ServiceSpec, replicas: u64) -> Result<(), ApiErr
 
 /// Rejects a private user namespace if the container is incompatible with one.
 fn check_userns(task: &TaskSpec) -> Result<(), ApiError> {
-    let private = task.container.as_ref().is_some_and(|c| c.userns() == Userns::Private);
-    match userns::private_userns_conflict(task).filter(|_| private) {
-        Some(reason) => Err(ApiError::Invalid(format!("user namespace private: {reason}"))),
-        None => Ok(()),
+    let is_private =
+        task.container.as_ref().is_some_and(|container| container.userns() == Userns::Private);
+    if is_private && let Some(reason) = userns::private_userns_conflict(task) {
+        return Err(ApiError::Invalid(format!("user namespace private: {reason}")));
     }
+    Ok(())
 }
 
 /// Rejects durations that are negative or long enough to overflow when added.
@@ -172,6 +192,7 @@ fn check_autoscale(spec: &ServiceSpec) -> Result<(), ApiError> {
     if !matches!(spec.mode(), Mode::Replicated(_)) {
         return Err(invalid("autoscale can only be used with replicated mode"));
     }
+
     check_duration(autoscale.idle.as_ref(), "autoscale idle")?;
     autoscale.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     check_duration(autoscale.cooldown.as_ref(), "autoscale cooldown")
@@ -195,6 +216,7 @@ fn check_update_config(config: Option<&UpdateConfig>, field: &str) -> Result<(),
     let Some(config) = config else { return Ok(()) };
     check_duration(config.delay.as_ref(), &format!("{field} delay"))?;
     check_duration(config.monitor.as_ref(), &format!("{field} monitor"))?;
+
     if !(0.0..=1.0).contains(&config.max_failure_ratio) {
         let ratio = config.max_failure_ratio;
         let message = format!("{field} max failure ratio {ratio} must be between 0 and 1");
@@ -223,8 +245,11 @@ fn check_resources(resources: Option<&ResourceRequirements>) -> Result<(), ApiEr
                 amount.memory_bytes
             )));
         }
-        let is_count = |count: i64| (0..=MAX_GENERIC_RESOURCE_COUNT).contains(&count);
-        if let Some(resource) = amount.generic.iter().find(|generic| !is_count(generic.count)) {
+
+        let valid_counts = 0..=MAX_GENERIC_RESOURCE_COUNT;
+        if let Some(resource) =
+            amount.generic.iter().find(|generic| !valid_counts.contains(&generic.count))
+        {
             return Err(ApiError::Invalid(format!(
                 "invalid count {} of resource {}: must be from 0 to {MAX_GENERIC_RESOURCE_COUNT}",
                 resource.count, resource.kind

@@ -11,17 +11,19 @@ use crate::operator;
 /// Returns the warnings for a service that was created or updated. `before` is the state that preceded the change.
 pub fn for_change(context: &ControlContext, before: &View, service: &Service) -> Vec<String> {
     let old = before.get::<Service>(&service.id);
-    let (old_names, names) = (old.map(stateful_names).unwrap_or_default(), stateful_names(service));
-    let is_managed = |name: &str| before.by_name::<Volume>(name).is_some();
+    let old_names = old.map(stateful_names).unwrap_or_default();
+    let names = stateful_names(service);
     let mut warnings = Vec::new();
+
     for name in &old_names {
         let Some(mount) = claim::find_mount(service, name) else { continue };
-        if is_managed(name) && !mount.read_only && !names.contains(name) {
+        if is_managed(before, name) && !mount.read_only && !names.contains(name) {
             warnings.push(format!(
                 "tasks no longer follow the managed volume {name}: each node gets a separate \
                  volume, which may be empty"
             ));
         }
+
         let old_mount = old.and_then(|old| claim::find_mount(old, name));
         if old_mount.is_some_and(has_schedule) && !has_schedule(mount) {
             warnings.push(format!(
@@ -30,40 +32,61 @@ pub fn for_change(context: &ControlContext, before: &View, service: &Service) ->
             ));
         }
     }
-    for name in names.iter().filter(|name| !old_names.contains(name) && !is_managed(name)) {
-        let warning = excluded_data(before, service, name);
-        let may_access = || operator::check_volume(context.client.as_ref(), before, name).is_ok();
-        warnings.extend(warning.filter(|_| may_access()));
+
+    for name in &names {
+        if old_names.contains(name) || is_managed(before, name) {
+            continue;
+        }
+
+        // The warning reveals where the volume is, so the client must have access to it.
+        if let Some(warning) = excluded_data(before, service, name)
+            && operator::check_volume(context.client.as_ref(), before, name).is_ok()
+        {
+            warnings.push(warning);
+        }
     }
     warnings
 }
 
+fn is_managed(view: &View, name: &str) -> bool {
+    view.by_name::<Volume>(name).is_some()
+}
+
 /// Returns the volumes that make the first slot stateful. It represents the other slots.
 fn stateful_names(service: &Service) -> Vec<String> {
-    let claims = service.task_spec().map(|spec| claim::claims(service, spec, 1));
-    claims.into_iter().flatten().filter(claim::Claim::is_stateful).map(|c| c.name).collect()
+    let Some(spec) = service.task_spec() else { return Vec::new() };
+    claim::claims(service, spec, 1)
+        .into_iter()
+        .filter(claim::Claim::is_stateful)
+        .map(|claim| claim.name)
+        .collect()
 }
 
 fn has_schedule(mount: &Mount) -> bool {
-    policy::backup(&mount.volume_labels).ok().flatten().is_some_and(|p| p.schedule.is_some())
+    matches!(policy::backup(&mount.volume_labels), Ok(Some(policy)) if policy.schedule.is_some())
 }
 
 /// Warns about an unmanaged volume that exists only on nodes that the service's constraints exclude.
 fn excluded_data(view: &View, service: &Service, name: &str) -> Option<String> {
     let spec = service.task_spec()?;
-    let is_unmanaged = |copy: &LocalVolume| {
-        copy.name == name
-            && !copy.external
-            && view.get_including_deleted::<Volume>(&copy.volume_id).is_none()
-    };
-    let nodes: Vec<&Node> =
-        view.all::<Node>().filter(|node| node.volumes.iter().any(is_unmanaged)).collect();
+    let nodes: Vec<&Node> = view
+        .all::<Node>()
+        .filter(|node| {
+            node.volumes.iter().any(|copy| copy.name == name && is_unmanaged(view, copy))
+        })
+        .collect();
+    if nodes.iter().any(|node| meets_constraints(node, spec)) {
+        return None;
+    }
+
     let host = nodes.first()?.hostname();
-    (!nodes.iter().any(|node| meets_constraints(node, spec))).then(|| {
-        format!(
-            "volume {name} is on node {host}, which the constraints exclude: the task will start \
-             with an empty volume; to use the data, remove the service and the empty volume, and \
-             run 'swarmctl volume move {name} NODE' first"
-        )
-    })
+    Some(format!(
+        "volume {name} is on node {host}, which the constraints exclude: the task will start with \
+         an empty volume; to use the data, remove the service and the empty volume, and run \
+         'swarmctl volume move {name} NODE' first"
+    ))
+}
+
+fn is_unmanaged(view: &View, copy: &LocalVolume) -> bool {
+    !copy.external && view.get_including_deleted::<Volume>(&copy.volume_id).is_none()
 }

@@ -13,23 +13,31 @@ use crate::context::ControlContext;
 pub fn for_service(context: &ControlContext, view: &View, service: &Service) -> Vec<String> {
     let Some(task) = service.task_spec() else { return Vec::new() };
     let placement = task.placement.clone().unwrap_or_default();
-    let mut warnings = unmet_constraints(view, &placement.constraints);
     let ports = service.spec.as_ref().map_or(&[][..], ServiceSpec::ports);
-    let unrunnable = runnable::check(task, ports).err();
-    warnings.extend(unrunnable.map(|error| format!("{error}: tasks will be rejected")));
-    warnings
-        .extend(placement.preferences.iter().filter_map(|p| ineffective_spread(view, &p.spread)));
+
+    let mut warnings = unmet_constraints(view, &placement.constraints);
+    if let Err(error) = runnable::check(task, ports) {
+        warnings.push(format!("{error}: tasks will be rejected"));
+    }
+    for preference in &placement.preferences {
+        warnings.extend(ineffective_spread(view, &preference.spread));
+    }
     warnings.extend(task.restart.as_ref().and_then(unreachable_restart_limit));
     warnings.extend(ignored_options(view, &task.networks));
     if ports.iter().any(|port| port.target == 0) {
         warnings.push("ports without a target port are not published".to_owned());
     }
+
     warnings.extend(trust_violations(view, service));
+
     for check in context.write_checks.iter() {
         warnings.extend(check.service_warnings(view, service));
     }
+
     warnings.extend(super::ports::daemon_port_warning(view, service));
-    warnings.extend((!ports.is_empty()).then(|| blocked_forwarding(view)).flatten());
+    if !ports.is_empty() {
+        warnings.extend(blocked_forwarding(view));
+    }
     warnings
 }
 
@@ -39,8 +47,11 @@ pub fn update_downtime(before: &View, service: &Service) -> Option<String> {
     let old = before.get::<Service>(&service.id)?.spec.as_ref()?;
     let new = service.spec.as_ref()?;
 
-    let is_known = |route: &HttpRoute| old.routes.iter().any(|r| r.matches_same_requests(route));
-    if new.routes.iter().all(is_known) {
+    let adds_route = new
+        .routes
+        .iter()
+        .any(|route| !old.routes.iter().any(|known| known.matches_same_requests(route)));
+    if !adds_route {
         return None;
     }
 
@@ -70,6 +81,7 @@ fn blocked_forwarding(view: &View) -> Option<String> {
         let block = node.firewall_blocks().iter().find(|block| block.forwarding)?;
         Some((node.trusted_name().to_owned(), block.warning()))
     });
+
     let (name, warning) = blocked.next()?;
     Some(match blocked.count() {
         0 => format!("node {name}: {warning}"),
@@ -82,30 +94,36 @@ fn unmet_constraints(view: &View, constraints: &[String]) -> Vec<String> {
     let parsed: Vec<Constraint> =
         constraints.iter().filter_map(|expression| Constraint::parse(expression).ok()).collect();
     let effect = "tasks will remain pending";
-    let is_unmet = |c: &&Constraint| view.all::<Node>().all(|node| !c.matches(node));
-    let individual: Vec<String> = parsed
-        .iter()
-        .filter(is_unmet)
-        .map(|c| match Constraint::parse_satisfiable(&c.to_string()) {
-            Ok(_) => format!("no node satisfies the constraint {c}: {effect}"),
+
+    let mut warnings = Vec::new();
+    for constraint in &parsed {
+        if view.all::<Node>().any(|node| constraint.matches(node)) {
+            continue;
+        }
+        warnings.push(match Constraint::parse_satisfiable(&constraint.to_string()) {
+            Ok(_) => format!("no node satisfies the constraint {constraint}: {effect}"),
             Err(error) => format!("{effect}: {error}"),
-        })
-        .collect();
-    let is_satisfiable = view.all::<Node>().any(|node| parsed.iter().all(|c| c.matches(node)));
-    if individual.is_empty() && !is_satisfiable && !parsed.is_empty() {
-        vec![format!("no node satisfies all constraints: {effect}")]
-    } else {
-        individual
+        });
     }
+
+    let is_satisfiable =
+        view.all::<Node>().any(|node| parsed.iter().all(|constraint| constraint.matches(node)));
+    if warnings.is_empty() && !parsed.is_empty() && !is_satisfiable {
+        warnings.push(format!("no node satisfies all constraints: {effect}"));
+    }
+    warnings
 }
 
 /// Warns about network driver options that have no effect.
 fn ignored_options(view: &View, networks: &[NetworkAttachmentConfig]) -> Vec<String> {
-    let message = |network: &NetworkAttachmentConfig, key: &String| {
+    let mut warnings = Vec::new();
+    for network in networks {
         let name = view.get::<Network>(&network.target).map_or("", Network::spec_name);
-        format!("network {name}: driver option {key} has no effect")
-    };
-    networks.iter().flat_map(|n| n.driver_opts.keys().map(move |key| message(n, key))).collect()
+        for key in network.driver_opts.keys() {
+            warnings.push(format!("network {name}: driver option {key} has no effect"));
+        }
+    }
+    warnings
 }
 
 /// Warns about a spread preference that is not a label, or a label that no node has.
@@ -115,12 +133,16 @@ fn ineffective_spread(view: &View, spread: &str) -> Option<String> {
             "tasks are not spread by {spread}: expected node.labels.NAME or engine.labels.NAME"
         ));
     }
+
     // Parse a placeholder constraint only to reuse its label lookup; the value `x` is never compared.
     let lookup = Constraint::parse(&format!("{spread}!=x")).ok()?;
-    let has_label =
-        |node: &Node| lookup.label_value(node).is_some_and(|has_label| !has_label.is_empty());
-    let message = format!("no node has {spread}: the spread preference currently has no effect");
-    (!view.all::<Node>().any(has_label)).then_some(message)
+    if view
+        .all::<Node>()
+        .any(|node| lookup.label_value(node).is_some_and(|value| !value.is_empty()))
+    {
+        return None;
+    }
+    Some(format!("no node has {spread}: the spread preference currently has no effect"))
 }
 
 /// Warns about a restart limit that is never reached because attempts expire from the window as fast as they occur.
@@ -129,14 +151,15 @@ fn unreachable_restart_limit(policy: &RestartPolicy) -> Option<String> {
     let delay = to_std_or(policy.delay.as_ref(), defaults::RESTART_DELAY);
     let attempts = u32::try_from(policy.max_attempts).unwrap_or(u32::MAX);
     let needed = delay.saturating_mul(attempts);
-    let message = || {
-        let [window, delay, needed] = [window, delay, needed].map(duration::format);
-        format!(
-            "the limit of {attempts} restarts is never reached: the window is {window}, but \
-             {attempts} restarts {delay} apart take {needed}; increase or remove the window"
-        )
-    };
-    (attempts > 0 && window <= needed).then(message)
+    if attempts == 0 || window > needed {
+        return None;
+    }
+
+    let [window, delay, needed] = [window, delay, needed].map(duration::format);
+    Some(format!(
+        "the limit of {attempts} restarts is never reached: the window is {window}, but \
+         {attempts} restarts {delay} apart take {needed}; increase or remove the window"
+    ))
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::service;
 use crate::service::declarative::ServiceApplier;
 use crate::{operator, sops};
 
+/// Deploys a stack in one transaction and records a revision if its state changes.
 pub async fn apply(
     context: &ControlContext,
     request: ApplyStackRequest,
@@ -41,15 +42,16 @@ async fn apply_in_phase(
 ) -> Result<ApplyStackResponse, ApiError> {
     let stack = declare(context, request.spec, request.keep_omitted_files).await?;
     let sync = request.sync.as_ref();
-    let write = |writer: &mut StackWriter<'_>| {
-        if let Some(attempt) = sync {
+
+    let result =
+        commit(context, &stack.name, &request.expected_state, sync.map(Effect::Sync), |writer| {
+            let Some(attempt) = sync else { return deploy(writer, &stack, request.prune, phase) };
+
             follow::check_attempt(context, writer.tx.view(), writer.stack, attempt)?;
-        }
-        let commit = sync.map(|attempt| attempt.commit.clone()).unwrap_or_default();
-        Ok(Origin { commit, ..deploy(writer, &stack, request.prune, phase)? })
-    };
-    let transition = |revision| sync.map(|attempt| Transition::Applied(attempt, revision));
-    let result = commit(context, &stack.name, &request.expected_state, write, transition).await?;
+            let origin = deploy(writer, &stack, request.prune, phase)?;
+            Ok(Origin { commit: attempt.commit.clone(), ..origin })
+        })
+        .await?;
     Ok(ApplyStackResponse { result: Some(result) })
 }
 
@@ -59,12 +61,16 @@ pub async fn upload(
     request: UploadStackFilesRequest,
 ) -> Result<UploadStackFilesResponse, ApiError> {
     let stack = declare(context, request.spec, false).await?;
-    let committed = context.write_idempotent(|tx| {
-        let mut writer = StackWriter::new(context, tx, &stack.name);
-        rotate::apply(&mut writer, &stack.secrets, Phase::Upload)?;
-        rotate::apply(&mut writer, &stack.configs, Phase::Upload).map(drop)
-    });
-    committed.await.map(|_| UploadStackFilesResponse {})
+
+    context
+        .write_idempotent(|tx| {
+            let mut writer = StackWriter::new(context, tx, &stack.name);
+            rotate::apply(&mut writer, &stack.secrets, Phase::Upload)?;
+            rotate::apply(&mut writer, &stack.configs, Phase::Upload)?;
+            Ok(())
+        })
+        .await?;
+    Ok(UploadStackFilesResponse {})
 }
 
 async fn declare(
@@ -78,52 +84,65 @@ async fn declare(
     DeclaredStack::new(context.client.as_ref(), spec, keep_omitted_files)
 }
 
+/// Restores an earlier revision. If the stack follows a repository, following is suspended.
 pub async fn roll_back(
     context: &ControlContext,
     request: RollbackStackRequest,
 ) -> Result<RollbackStackResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), &request.stack)?;
-    let write = |writer: &mut StackWriter<'_>| restore(writer, request.revision);
-    // Otherwise, the next sync would undo the rollback.
+
+    // Without the suspension, the next sync would undo the rollback.
     let reason = format!("rolled back by {}", context.user);
-    let suspend = |_| Some(Transition::Suspend(reason.as_str()));
-    let result = commit(context, &request.stack, &request.expected_state, write, suspend);
-    Ok(RollbackStackResponse { result: Some(result.await?) })
+    let effect = Some(Effect::Suspend(&reason));
+
+    let result = commit(context, &request.stack, &request.expected_state, effect, |writer| {
+        restore(writer, request.revision)
+    })
+    .await?;
+    Ok(RollbackStackResponse { result: Some(result) })
 }
 
-/// Runs `write` and records a revision in one transaction. If the stack is followed, `transition` maps the latest revision to
-/// the change of its status.
-async fn commit<'t>(
+/// What a change means for a stack that follows a repository.
+#[derive(Clone, Copy)]
+enum Effect<'a> {
+    /// The change completes this sync.
+    Sync(&'a SyncAttempt),
+    /// The change suspends following, for this reason.
+    Suspend(&'a str),
+}
+
+/// Runs `write` and records a revision in one transaction. `effect` is `None` for a manual
+/// deployment.
+async fn commit(
     context: &ControlContext,
     stack: &str,
     expected_state: &str,
+    effect: Option<Effect<'_>>,
     write: impl Fn(&mut StackWriter<'_>) -> Result<Origin, ApiError> + Sync,
-    transition: impl Fn(u64) -> Option<Transition<'t>> + Sync,
 ) -> Result<StackResult, ApiError> {
     let committed = context.write_idempotent(|tx| {
         let before = tx.view().clone();
         let base_state = state::check(&before, stack, expected_state)?;
+
         let mut writer = StackWriter::new(context, tx, stack);
         let origin = write(&mut writer)?;
         let revision = revision::record(&mut writer, &before, origin)?;
         let StackWriter { services, mut warnings, .. } = writer;
-        warnings.extend(follow::record_change(context, tx, stack, transition(revision))?);
+
+        let transition = effect.map(|effect| match effect {
+            Effect::Sync(attempt) => Transition::Applied(attempt, revision),
+            Effect::Suspend(reason) => Transition::Suspend(reason),
+        });
+        warnings.extend(follow::record_change(context, tx, stack, transition)?);
+
         let result = StackResult { revision, changes: Vec::new(), services, warnings, base_state };
         Ok((result, before, tx.view().clone()))
     });
+
     match committed.await {
         Ok(Some((mut result, before, after))) => {
             result.changes = diff::between_views(context.client.as_ref(), stack, &before, &after);
-            let written = result.services.iter().filter(|service| service.action.is_some());
-            let written = written.filter_map(|service| after.get::<Service>(&service.id));
-            for stored in written {
-                result.warnings.extend(service::warnings::for_service(context, &after, stored));
-                result.warnings.extend(service::warnings::update_downtime(&before, stored));
-                result.warnings.extend(service::canary::warning(&before, stored));
-                result
-                    .warnings
-                    .extend(service::volume_warnings::for_change(context, &before, stored));
-            }
+            add_service_warnings(context, &before, &after, &mut result);
             Ok(result)
         }
         Ok(None) => Ok(earlier_result(context, stack)),
@@ -137,6 +156,24 @@ async fn commit<'t>(
     }
 }
 
+/// Adds the warnings about the services that were written between `before` and `after`.
+fn add_service_warnings(
+    context: &ControlContext,
+    before: &View,
+    after: &View,
+    result: &mut StackResult,
+) {
+    let StackResult { services, warnings, .. } = result;
+
+    for applied in services.iter().filter(|service| service.action.is_some()) {
+        let Some(stored) = after.get::<Service>(&applied.id) else { continue };
+        warnings.extend(service::warnings::for_service(context, after, stored));
+        warnings.extend(service::warnings::update_downtime(before, stored));
+        warnings.extend(service::canary::warning(before, stored));
+        warnings.extend(service::volume_warnings::for_change(context, before, stored));
+    }
+}
+
 fn deploy(
     writer: &mut StackWriter<'_>,
     stack: &DeclaredStack,
@@ -144,16 +181,19 @@ fn deploy(
     phase: Phase,
 ) -> Result<Origin, ApiError> {
     stack.check_names(writer.tx.view())?;
+
     for declared in stack.networks.iter().filter(|declared| !declared.external) {
         network::apply(writer, declared.object.spec.clone().unwrap_or_default())
             .map_err(|error| error.at(&declared.location))?;
     }
     let secrets = rotate::apply(writer, &stack.secrets, phase)?;
     let configs = rotate::apply(writer, &stack.configs, phase)?;
+
     let services = stack.services.iter().map(|Declared { object, location, .. }| {
         (with_versions(object.clone(), &secrets, &configs), location.as_str())
     });
     write_services(writer, services.collect(), prune)?;
+
     let client = writer.context.client.as_ref();
     Ok(Origin {
         action: "deploy".into(),
@@ -167,10 +207,12 @@ fn deploy(
 
 /// Restores revision `number`, or the previous revision if it is 0.
 fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError> {
-    let (view, stack) = (writer.tx.view().clone(), writer.stack);
+    let view = writer.tx.view().clone();
+    let stack = writer.stack;
     query::require_stack(&view, stack)?;
     let number = if number == 0 { revision::previous_number(&view, stack) } else { number };
     let manifest = revision::find(&view, stack, number)?;
+
     let mut existing = manifest.services.iter().filter_map(|s| view.by_name::<Service>(s.name()));
     if let Some(foreign) = existing.find(|service| stack_name(*service) != stack) {
         let name = foreign.name();
@@ -178,21 +220,31 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
             "service {name} no longer belongs to stack {stack}"
         )));
     }
-    manifest.networks.iter().try_for_each(|spec| network::restore(writer, spec.clone()))?;
+
+    for spec in &manifest.networks {
+        network::restore(writer, spec.clone())?;
+    }
     rotate::restore(writer, &manifest.secrets)?;
     rotate::restore(writer, &manifest.configs)?;
     rotate::check_references(&view, &manifest.services)?;
+
     // Routes refer to secrets by name, and an update of the data renames the replaced version.
-    let rename = |old: &Secret| {
-        Some((old.name().to_owned(), view.get::<Secret>(&old.id)?.name().to_owned()))
-    };
-    let names: VersionNames = manifest.secrets.iter().filter_map(rename).collect();
-    let services = manifest.services.iter().map(|s| (with_route_secrets(s.clone(), &names), ""));
+    let mut names = VersionNames::new();
+    for recorded in &manifest.secrets {
+        if let Some(current) = view.get::<Secret>(&recorded.id) {
+            names.insert(recorded.name().to_owned(), current.name().to_owned());
+        }
+    }
+    let services =
+        manifest.services.iter().map(|service| (with_route_secrets(service.clone(), &names), ""));
     write_services(writer, services.collect(), true)?;
-    let mut revisions = view.by_name::<Stack>(stack).into_iter().flat_map(|s| &s.revisions);
-    let restored = revisions.find(|revision| revision.number == number);
+
     service::canary::skip_for_rollback(writer.tx, &view, stack)?;
     service::auto_update::record_rollback(writer.tx, &view, stack)?;
+
+    let mut revisions =
+        view.by_name::<Stack>(stack).into_iter().flat_map(|stored| &stored.revisions);
+    let restored = revisions.find(|revision| revision.number == number);
     Ok(Origin {
         commit: restored.map(|revision| revision.commit.clone()).unwrap_or_default(),
         action: format!("rollback to {number}"),
@@ -205,16 +257,17 @@ fn restore(writer: &mut StackWriter<'_>, number: u64) -> Result<Origin, ApiError
 
 /// Replaces the declared names in a service's secret and config references with the names of the selected versions.
 fn with_versions(mut service: Service, secrets: &VersionNames, configs: &VersionNames) -> Service {
-    let rename = |name: &mut String, versions: &VersionNames| {
-        if let Some(version) = versions.get(name) {
-            name.clone_from(version);
-        }
-    };
-    if let Some(container) = service.spec.as_mut().and_then(|s| s.task.as_mut()?.container.as_mut())
+    if let Some(container) =
+        service.spec.as_mut().and_then(|spec| spec.task.as_mut()?.container.as_mut())
     {
-        container.secrets.iter_mut().for_each(|secret| rename(&mut secret.secret_name, secrets));
-        container.configs.iter_mut().for_each(|config| rename(&mut config.config_name, configs));
+        for secret in &mut container.secrets {
+            select_version(&mut secret.secret_name, secrets);
+        }
+        for config in &mut container.configs {
+            select_version(&mut config.config_name, configs);
+        }
     }
+
     with_route_secrets(service, secrets)
 }
 
@@ -222,11 +275,15 @@ fn with_versions(mut service: Service, secrets: &VersionNames, configs: &Version
 fn with_route_secrets(mut service: Service, names: &VersionNames) -> Service {
     let routes = service.spec.iter_mut().flat_map(|spec| &mut spec.routes);
     for name in routes.flat_map(HttpRoute::secret_names_mut) {
-        if let Some(version) = names.get(name.as_str()) {
-            name.clone_from(version);
-        }
+        select_version(name, names);
     }
     service
+}
+
+fn select_version(name: &mut String, versions: &VersionNames) {
+    if let Some(version) = versions.get(name.as_str()) {
+        name.clone_from(version);
+    }
 }
 
 /// Creates or updates `services`, each with its source position. If `prune` is set, removes the stack's other services.
@@ -242,6 +299,7 @@ fn write_services(
             writer.tx.remove::<Service>(&service.id)?;
         }
     }
+
     let mut applier = ServiceApplier::new(writer.context);
     let mut locations: Vec<&str> = Vec::new();
     for (service, location) in services {
@@ -249,35 +307,54 @@ fn write_services(
         writer.services.push(applier.apply(writer.tx, service).map_err(|e| e.at(location))?);
         locations.push(location);
     }
+
+    // The features check the services now, so that their errors get the source position.
     let locate = |id: &str| {
         let position = writer.services.iter().position(|service| service.id == id);
         position.and_then(|index| locations.get(index)).map_or("", |text| *text).to_owned()
     };
     writer.context.complete_writes(writer.tx, &locate)?;
+
     // Ports and addresses are checked last, so that two services can swap them.
-    let mut applied = writer.services.iter().zip(locations).filter(|(s, _)| s.action.is_some());
-    applied.try_for_each(|(service, location)| {
-        service::ports::check_conflicts(&before, writer.tx.view(), &service.id)
-            .and_then(|()| service::addresses::check(&before, writer.tx.view(), &service.id))
-            .map_err(|error| error.at(location))
-    })
+    let view = writer.tx.view();
+    for (service, location) in writer.services.iter().zip(locations) {
+        if service.action.is_some() {
+            service::ports::check_conflicts(&before, view, &service.id)
+                .map_err(|error| error.at(location))?;
+            service::addresses::check(&before, view, &service.id)
+                .map_err(|error| error.at(location))?;
+        }
+    }
+    Ok(())
 }
 
 /// Rebuilds the response to a request that an earlier attempt has committed.
 fn earlier_result(context: &ControlContext, stack: &str) -> StackResult {
     let view = context.store.view();
     let stored = view.by_name::<Stack>(stack).cloned().unwrap_or_default();
+
+    // The manifest ID derives from the request ID. It is absent if the attempt changed nothing.
     let manifest_id = context.nth_new_id(MANIFEST_ID_INDEX);
-    let recorded = stored.revisions.iter().find(|revision| revision.manifest_id == manifest_id);
-    let changes = recorded.map(|r| revision_changes(context, &view, stack, r.number));
-    let changes = changes.unwrap_or_default();
-    let to_applied = |service: &Service| {
-        let change = changes.iter().find(|c| c.kind() == Kind::Service && c.name == service.name());
-        let (id, name) = (service.id.clone(), service.name().to_owned());
-        AppliedService { id, name, action: change.map(|change| change.action) }
-    };
-    let services = members(&view, stack).map(to_applied).collect();
-    let revision = recorded.map_or(stored.latest_revision(), |revision| revision.number);
+    let (revision, changes) =
+        match stored.revisions.iter().find(|revision| revision.manifest_id == manifest_id) {
+            Some(recorded) => {
+                (recorded.number, revision_changes(context, &view, stack, recorded.number))
+            }
+            None => (stored.latest_revision(), Vec::new()),
+        };
+
+    let mut services = Vec::new();
+    for service in members::<Service>(&view, stack) {
+        let change = changes
+            .iter()
+            .find(|change| change.kind() == Kind::Service && change.name == service.name());
+        services.push(AppliedService {
+            id: service.id.clone(),
+            name: service.name().to_owned(),
+            action: change.map(|change| change.action),
+        });
+    }
+
     StackResult { revision, changes, services, ..StackResult::default() }
 }
 

@@ -45,12 +45,15 @@ impl DeclaredStack {
         name::validate_service(&spec.name)
             .map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
         spec.check_size().map_err(|error| ApiError::Invalid(error.to_string()))?;
+
         let StackSpec { name, services, networks, secrets, configs, sources, profiles } = spec;
         if services.is_empty() {
             return Err(ApiError::Invalid(format!("stack {name} does not declare any services")));
         }
         let count = services.len() + networks.len() + secrets.len() + configs.len();
         service::batch::check_count(client, count)?;
+
+        // The declarations of secrets and configs are different types with the same fields.
         macro_rules! files {
             ($declarations:ident, $type:ident) => {
                 $declarations.into_iter().map(|declaration| {
@@ -62,11 +65,17 @@ impl DeclaredStack {
                     }
                     let is_kept = keep_omitted_files && spec.data.is_empty();
                     let object = $type { spec: Some(spec), ..$type::default() };
-                    let (external, location) = (declaration.external, declaration.location);
-                    Declared { object, external, location, is_digest, is_kept }
+                    Declared {
+                        object,
+                        external: declaration.external,
+                        location: declaration.location,
+                        is_digest,
+                        is_kept,
+                    }
                 })
             };
         }
+
         let networks =
             networks.into_iter().map(|NetworkDeclaration { spec, external, location }| {
                 let mut spec = spec.unwrap_or_default();
@@ -74,6 +83,7 @@ impl DeclaredStack {
                 let object = Network { spec: Some(spec), ..Network::default() };
                 Declared { object, external, location, is_digest: false, is_kept: false }
             });
+
         let services =
             services.into_iter().map(|ServiceDeclaration { spec, registry_auth, location }| {
                 let mut spec = spec.unwrap_or_default();
@@ -81,6 +91,7 @@ impl DeclaredStack {
                 let object = Service { spec: Some(spec), registry_auth, ..Service::default() };
                 Declared { object, external: false, location, is_digest: false, is_kept: false }
             });
+
         Ok(Self {
             services: validate_all(services, service::declarative::validate)?,
             networks: validate_all(networks, |network| {
@@ -101,13 +112,17 @@ impl DeclaredStack {
         let mut errors = Vec::new();
         collect_errors(&mut errors, view, &self.networks, |current| {
             // Reusing the network would expose this stack's services to the stack that created it.
-            let owner = Some(stack_name(current)).filter(|o| !o.is_empty() && o != stack)?;
+            let owner = stack_name(current);
+            if owner.is_empty() || owner == stack {
+                return None;
+            }
             Some(format!(
                 "network {} exists and belongs to stack {owner}: remove it, or declare it as \
                  external to share it",
                 current.name()
             ))
         });
+
         collect_errors(&mut errors, view, &self.secrets, |_| None);
         collect_errors(&mut errors, view, &self.configs, |_| None);
         collect_errors(&mut errors, view, &self.services, |current| {
@@ -119,6 +134,7 @@ impl DeclaredStack {
                 )
             })
         });
+
         if errors.is_empty() { Ok(()) } else { Err(ApiError::Conflict(errors.join("\n"))) }
     }
 }
@@ -137,26 +153,31 @@ fn validate_all<T: Stored>(
     validate: impl Fn(T) -> Result<T, ApiError>,
 ) -> Result<Vec<Declared<T>>, ApiError> {
     let mut names = BTreeSet::new();
-    let validate_one = |declared: Declared<T>| {
+    let mut validated = Vec::new();
+
+    for mut declared in declarations {
         if declared.external {
-            return Ok(declared);
+            validated.push(declared);
+            continue;
         }
-        let Declared { object, location, is_digest, is_kept, .. } = declared;
-        if !names.insert(object.name().to_owned()) {
-            let message = format!("{} {} is declared twice", T::NOUN, object.name());
-            return Err(ApiError::Invalid(message).at(&location));
+
+        let name = declared.object.name();
+        if !names.insert(name.to_owned()) {
+            let message = format!("{} {name} is declared twice", T::NOUN);
+            return Err(ApiError::Invalid(message).at(&declared.location));
         }
-        // The data behind a digest is validated when it is uploaded.
-        let object = match is_digest || is_kept {
-            true => name::validate_secret_or_config(object.name())
-                .map(|()| object)
-                .map_err(|error| ApiError::Invalid(error.to_string())),
-            false => validate(object),
-        };
-        let object = object.map_err(|error| error.at(&location))?;
-        Ok(Declared { object, external: false, location, is_digest, is_kept })
-    };
-    declarations.map(validate_one).collect()
+
+        if declared.is_digest || declared.is_kept {
+            // The data behind a digest is validated when it is uploaded.
+            name::validate_secret_or_config(name)
+                .map_err(|error| ApiError::Invalid(error.to_string()).at(&declared.location))?;
+        } else {
+            declared.object =
+                validate(declared.object).map_err(|error| error.at(&declared.location))?;
+        }
+        validated.push(declared);
+    }
+    Ok(validated)
 }
 
 /// Adds an error for each missing external object, and for each existing object for which `conflict` returns a message.
@@ -167,8 +188,10 @@ fn collect_errors<T: Stored>(
     conflict: impl Fn(&T) -> Option<String>,
 ) {
     for Declared { object, external, location, .. } in declarations {
-        let (noun, name) = (T::NOUN, object.name());
+        let noun = T::NOUN;
+        let name = object.name();
         let is_network = T::KIND == Kind::Network;
+
         let message = match (view.by_name::<T>(name), external) {
             (Some(current), false) => conflict(current),
             (None, true) if !(is_network && name::is_predefined_network(name)) => {

@@ -22,10 +22,13 @@ pub fn between_manifests(
     let Some(client) = restricted_client(client) else { return compare(manifests, fields) };
     let mut changes =
         compare(manifests, |before, after| fields(&redacted_spec(before), &redacted_spec(after)));
+
     if !client.may_change(stack) {
         let fields = changes.iter_mut().flat_map(|change| &mut change.fields);
         for field in fields.filter(|field| is_environment(&field.path)) {
-            field.before.iter_mut().chain(&mut field.after).for_each(|v| REDACTED.clone_into(v));
+            for value in field.before.iter_mut().chain(&mut field.after) {
+                REDACTED.clone_into(value);
+            }
         }
     }
     changes
@@ -43,7 +46,9 @@ pub fn between_views(
     before: &View,
     after: &View,
 ) -> Vec<ObjectChange> {
-    let (mut old, mut new) = (StackManifest::default(), StackManifest::default());
+    let mut old = StackManifest::default();
+    let mut new = StackManifest::default();
+
     for (was, is) in after.changes_since::<Service>(before) {
         old.services.extend(was.map(|service| declared_state(before, service)));
         new.services.extend(is.map(|service| declared_state(after, service)));
@@ -60,6 +65,7 @@ pub fn between_views(
         old.configs.extend(was.map(Config::without_data));
         new.configs.extend(is.map(Config::without_data));
     }
+
     between_manifests(client, stack, [&old, &new])
 }
 
@@ -72,6 +78,7 @@ fn compare(
     manifests: [&StackManifest; 2],
     service_fields: impl Fn(&ServiceSpec, &ServiceSpec) -> Vec<FieldChange>,
 ) -> Vec<ObjectChange> {
+    // Evaluates to the specs in the field `$objects` of each manifest, by name.
     macro_rules! specs {
         ($objects:ident) => {
             manifests.map(|manifest| {
@@ -83,10 +90,12 @@ fn compare(
             })
         };
     }
+
     let networks = manifests.map(|manifest| {
         let specs = manifest.networks.iter();
         specs.filter_map(|spec| Some((spec.annotations.as_ref()?.name.as_str(), spec))).collect()
     });
+
     let mut changes = compare_kind(Kind::Network, networks, fields);
     changes.extend(compare_kind(Kind::Secret, specs!(secrets), fields));
     changes.extend(compare_kind(Kind::Config, specs!(configs), fields));
@@ -100,21 +109,29 @@ fn compare_kind<S: PartialEq>(
     fields: impl Fn(&S, &S) -> Vec<FieldChange>,
 ) -> Vec<ObjectChange> {
     let names: BTreeSet<&str> = before.keys().chain(after.keys()).copied().collect();
-    let to_change = |name: &str| {
+
+    let mut changes = Vec::new();
+    for name in names {
         let (action, fields) = match (before.get(name), after.get(name)) {
-            (old, new) if old == new => return None,
+            (old, new) if old == new => continue,
             (Some(old), Some(new)) => (ChangeAction::Updated, fields(old, new)),
             (Some(_), None) => (ChangeAction::Removed, Vec::new()),
             (None, _) => (ChangeAction::Created, Vec::new()),
         };
-        Some(ObjectChange { kind: kind.into(), name: name.into(), action: action.into(), fields })
-    };
-    names.into_iter().filter_map(to_change).collect()
+        changes.push(ObjectChange {
+            kind: kind.into(),
+            name: name.into(),
+            action: action.into(),
+            fields,
+        });
+    }
+    changes
 }
 
 /// Returns the changed fields. The ID in a reference is omitted if the name has also changed.
 fn fields<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
     let mut fields = spec_diff::diff(before, after);
+
     let renamed = fields.iter().filter_map(|f| f.path.strip_suffix("_name"));
     let ids: BTreeSet<String> = renamed.map(|prefix| format!("{prefix}_id")).collect();
     fields.retain(|field| !ids.contains(&field.path));

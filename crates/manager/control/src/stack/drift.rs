@@ -1,7 +1,7 @@
 //! Detects changes to a followed stack that did not come from its repository.
 
 use swarm_api::object::Stored;
-use swarm_api::{FollowStatus, Stack, StackRevision};
+use swarm_api::{FollowStatus, Stack};
 use swarm_raft_store::View;
 
 use super::{manifest, revision};
@@ -14,7 +14,9 @@ pub fn has_drifted(view: &View, stack: &Stack) -> bool {
     let Ok(applied) = revision::find(view, stack.name(), baseline(stack, status)) else {
         return true;
     };
-    !manifest::has_same_specs(applied, &manifest::capture(view, stack.name(), applied.file_ids()))
+
+    let current = manifest::capture(view, stack.name(), applied.file_ids());
+    !manifest::has_same_specs(applied, &current)
 }
 
 /// Returns the latest revision that matches the applied commit. An update of an external secret or config records a revision with
@@ -22,9 +24,13 @@ pub fn has_drifted(view: &View, stack: &Stack) -> bool {
 fn baseline(stack: &Stack, status: &FollowStatus) -> u64 {
     let applied = stack.revisions.iter().find(|r| r.number == status.applied_revision);
     let commit = applied.map_or(&status.applied_commit, |revision| &revision.commit);
-    let is_successor = |r: &&StackRevision| {
-        r.number > status.applied_revision && r.restored == 0 && r.commit == *commit
-    };
-    let successor = stack.revisions.iter().rfind(is_successor).filter(|_| !commit.is_empty());
+    if commit.is_empty() {
+        return status.applied_revision;
+    }
+
+    let successor = stack.revisions.iter().rfind(|revision| {
+        let is_rollback = revision.restored != 0;
+        revision.number > status.applied_revision && !is_rollback && revision.commit == *commit
+    });
     successor.map_or(status.applied_revision, |revision| revision.number)
 }

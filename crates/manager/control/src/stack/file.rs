@@ -23,11 +23,13 @@ pub trait StackFile: SecretOrConfig {
     /// Returns whether a container would receive the same file from both objects. If `is_digest` is set, the data of
     /// `declared` is a SHA-256 digest.
     fn has_same_content(&self, declared: &Self, is_digest: bool) -> bool {
-        let [data, declared_data] =
-            [self, declared].map(|file| file.annotations_and_data().map_or(&[][..], |(_, d)| d));
-        let is_same = match is_digest {
-            true => digest(&SHA256, data).as_ref() == declared_data,
-            false => data == declared_data,
+        let data = self.annotations_and_data().map_or(&[][..], |(_, data)| data);
+        let declared_data = declared.annotations_and_data().map_or(&[][..], |(_, data)| data);
+
+        let is_same = if is_digest {
+            digest(&SHA256, data).as_ref() == declared_data
+        } else {
+            data == declared_data
         };
         is_same && self.template_driver() == declared.template_driver()
     }

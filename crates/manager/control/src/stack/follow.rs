@@ -23,6 +23,7 @@ pub fn check_attempt(
         let message = format!("only the controller of stack {name} may report a commit");
         return Err(ApiError::Denied(message));
     }
+
     let (_, follow) = find(view, name)?;
     if follow.sync_id != attempt.sync_id || follow.state() == SyncState::Suspended {
         return Err(ApiError::Conflict(format!("the sync of stack {name} was superseded")));
@@ -37,26 +38,35 @@ pub(super) fn record_change(
     name: &str,
     transition: Option<Transition<'_>>,
 ) -> Result<Option<String>, ApiError> {
-    let Ok(state) = find(tx.view(), name).map(|(_, follow)| follow.state()) else {
-        return Ok(None);
-    };
-    let Some(transition) = transition else {
-        let is_manual = !is_controller(context.client.as_ref(), name);
-        return Ok((is_manual && state != SyncState::Suspended).then(|| {
-            format!(
+    let Ok((_, follow)) = find(tx.view(), name) else { return Ok(None) };
+
+    match transition {
+        None => {
+            let is_manual = !is_controller(context.client.as_ref(), name);
+            if !is_manual || follow.state() == SyncState::Suspended {
+                return Ok(None);
+            }
+            Ok(Some(format!(
                 "stack {name} follows a repository, so a later sync replaces this deployment: to \
                  keep it, run 'swarmctl stack suspend {name}'"
-            )
-        }));
-    };
-    if let Transition::Applied(attempt, revision) = transition {
-        let attempt = with_trust_warnings(tx.view(), name, attempt);
-        return advance(context, tx, name, Transition::Applied(&attempt, revision)).map(|_| None);
+            )))
+        }
+        Some(Transition::Applied(attempt, revision)) => {
+            let attempt = with_trust_warnings(tx.view(), name, attempt);
+            advance(context, tx, name, Transition::Applied(&attempt, revision))?;
+            Ok(None)
+        }
+        Some(transition @ Transition::Suspend(_)) => {
+            advance(context, tx, name, transition)?;
+            Ok(Some(format!(
+                "a rollback suspends following: to continue, run 'swarmctl stack resume {name}'"
+            )))
+        }
+        Some(transition) => {
+            advance(context, tx, name, transition)?;
+            Ok(None)
+        }
     }
-    advance(context, tx, name, transition)?;
-    Ok(matches!(transition, Transition::Suspend(_)).then(|| {
-        format!("a rollback suspends following: to continue, run 'swarmctl stack resume {name}'")
-    }))
 }
 
 /// Adds the stack's violations of the trust policy to the warnings of a sync, because no user sees its response.
@@ -76,8 +86,11 @@ pub fn advance(
     name: &str,
     transition: Transition<'_>,
 ) -> Result<(), ApiError> {
-    let mut stack = find(tx.view(), name)?.0.clone();
-    let (new_id, now) = (context.nth_new_id(SYNC_ID_INDEX), context.clock.now_nanos());
+    let (stack, _) = find(tx.view(), name)?;
+    let mut stack = stack.clone();
+
+    let new_id = context.nth_new_id(SYNC_ID_INDEX);
+    let now = context.clock.now_nanos();
     sync_status::advance(stack.follow.get_or_insert_default(), transition, &new_id, now);
     Ok(tx.update(stack)?)
 }

@@ -15,11 +15,15 @@ use crate::operator::ownership::stack_name;
 
 /// Removes the managed secrets and configs that no revision, service, service rollback target or active task references.
 pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
-    let (view, stack) = (writer.tx.view().clone(), writer.stack);
+    let view = writer.tx.view().clone();
+    let stack = writer.stack;
+
+    // Forget the files that were removed or have left the stack.
     writer.managed_files.retain(|id| {
         let owner = view.get::<Secret>(id).map(stack_name);
         owner.or_else(|| view.get::<Config>(id).map(stack_name)) == Some(stack)
     });
+
     let mut unused = writer.managed_files.clone();
     for id in references(&view, Some(stack)) {
         // The first references are usually enough, which avoids a scan of all services and tasks.
@@ -28,6 +32,7 @@ pub fn remove_unused(writer: &mut StackWriter<'_>) -> Result<(), ApiError> {
         }
         unused.remove(id);
     }
+
     remove_all::<Secret>(writer, &view, &unused)?;
     remove_all::<Config>(writer, &view, &unused)
 }
@@ -49,23 +54,36 @@ fn remove_all<T: Stored>(
 /// Returns the IDs of all secrets and configs that are in use, starting with those of the revisions of `stack`, or of all
 /// stacks if it is `None`.
 pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<Item = &'a str> {
-    let is_selected = move |m: &&StackManifest| stack.is_none_or(|stack| stack_name(*m) == stack);
-    let manifests = || view.all::<StackManifest>().filter(is_selected);
-    let services = manifests().flat_map(|m| &m.services).chain(view.all::<Service>());
-    let specs = services.flat_map(|service| {
-        let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
-        service.spec.iter().chain(&service.previous_spec).chain(history)
-    });
-    let tasks = view.all::<Task>().filter(|task| !task.is_terminal()).filter_map(Task::container);
-    let spec_files = specs.flat_map(move |spec| {
+    let manifests = view
+        .all::<StackManifest>()
+        .filter(move |manifest| stack.is_none_or(|stack| stack_name(*manifest) == stack));
+    let manifests: Vec<&StackManifest> = manifests.collect();
+
+    let declared = manifests.clone().into_iter().flat_map(StackManifest::file_ids);
+    let in_services = manifests
+        .into_iter()
+        .flat_map(|manifest| &manifest.services)
+        .chain(view.all::<Service>())
+        .flat_map(|service| service_references(view, service));
+    let in_tasks = view
+        .all::<Task>()
+        .filter(|task| !task.is_terminal())
+        .filter_map(Task::container)
+        .flat_map(ContainerSpec::file_ids);
+    let credentials = in_use::follow_secrets(view)
+        .filter_map(|(name, _)| view.by_name::<Secret>(name))
+        .map(Secret::id);
+
+    declared.chain(in_services).chain(in_tasks).chain(credentials)
+}
+
+/// Returns the IDs of the secrets and configs in the service's spec and its rollback targets.
+fn service_references<'a>(view: &'a View, service: &'a Service) -> impl Iterator<Item = &'a str> {
+    let history = service.history.iter().filter_map(|revision| revision.spec.as_ref());
+    let specs = service.spec.iter().chain(&service.previous_spec).chain(history);
+
+    specs.flat_map(|spec| {
         let mounted = spec.container().into_iter().flat_map(ContainerSpec::file_ids);
         mounted.chain(in_use::route_secrets(view, &spec.routes))
-    });
-    let credentials =
-        in_use::follow_secrets(view).filter_map(|(name, _)| view.by_name::<Secret>(name));
-    manifests()
-        .flat_map(StackManifest::file_ids)
-        .chain(spec_files)
-        .chain(tasks.flat_map(ContainerSpec::file_ids))
-        .chain(credentials.map(Secret::id))
+    })
 }

@@ -12,9 +12,12 @@ use crate::operator::ownership::{has_members, stack_name};
 
 /// Removes the revisions of each stack that the transaction has left without objects.
 pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
-    let stacks = reduced_stacks::<Service>(tx).chain(reduced_stacks::<Network>(tx));
-    let stacks: BTreeSet<String> =
-        stacks.chain(reduced_stacks::<Secret>(tx)).chain(reduced_stacks::<Config>(tx)).collect();
+    let stacks: BTreeSet<String> = reduced_stacks::<Service>(tx)
+        .chain(reduced_stacks::<Network>(tx))
+        .chain(reduced_stacks::<Secret>(tx))
+        .chain(reduced_stacks::<Config>(tx))
+        .collect();
+
     for stack in stacks {
         let stored = tx.view().by_name::<Stack>(&stack);
         if stored.is_some_and(|s| !awaits_objects(tx, s)) && !has_members(tx.view(), &stack) {
@@ -26,9 +29,13 @@ pub fn remove_orphaned(tx: &mut Transaction) -> Result<(), ApiError> {
 
 /// Returns whether a followed stack is empty because of its repository, and not because a user removed it.
 fn awaits_objects(tx: &Transaction, stack: &Stack) -> bool {
-    let is_deployed =
-        || tx.changes::<Stack>().any(|(_, new)| new.is_some_and(|s| s.id == stack.id));
-    stack.follow.is_some() && (stack.revisions.is_empty() || is_deployed())
+    if stack.follow.is_none() {
+        return false;
+    }
+
+    // Either no commit has been deployed yet, or this transaction deploys one.
+    stack.revisions.is_empty()
+        || tx.changes::<Stack>().any(|(_, after)| after.is_some_and(|after| after.id == stack.id))
 }
 
 /// Removes the revisions of `stack`, if it has any, and ends following.

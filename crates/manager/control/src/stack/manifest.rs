@@ -1,6 +1,6 @@
 //! Captures the state of a stack's objects as a manifest. Revisions, rollbacks and diffs all use this one representation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
@@ -20,13 +20,18 @@ pub fn capture<'a>(
 ) -> StackManifest {
     let mut services: Vec<&Service> = members(view, stack).collect();
     services.sort_by_key(|service| service.name());
-    let containers = services.iter().copied().filter_map(|s| s.spec.as_ref()?.container());
-    let specs = services.iter().copied().filter_map(|service| service.spec.as_ref());
-    let routed = specs.flat_map(|spec| in_use::route_secrets(view, &spec.routes));
-    let files: BTreeSet<&str> =
-        containers.flat_map(ContainerSpec::file_ids).chain(routed).chain(declared_files).collect();
-    let attachments = services.iter().flat_map(|service| service.networks());
-    let networks: BTreeSet<&str> = attachments.map(|a| a.target.as_str()).collect();
+
+    let mut files: BTreeSet<&str> = declared_files.collect();
+    let mut networks: BTreeSet<&str> = BTreeSet::new();
+    for &service in &services {
+        let Some(spec) = &service.spec else { continue };
+        if let Some(container) = spec.container() {
+            files.extend(container.file_ids());
+        }
+        files.extend(in_use::route_secrets(view, &spec.routes));
+        networks.extend(service.networks().iter().map(|attachment| attachment.target.as_str()));
+    }
+
     StackManifest {
         services: services.iter().map(|service| declared_state(view, service)).collect(),
         networks: select::<Network>(view, stack, &networks)
@@ -53,27 +58,40 @@ fn select<'a, T: Stored>(
 /// Returns the part of a service that a revision restores. Restarts, autoscaling and automatic image updates do not affect it.
 pub fn declared_state(view: &View, service: &Service) -> Service {
     let mut spec = service.spec.clone().unwrap_or_default();
+
+    // The declared image takes the access record of the automatic update that has replaced it.
     let access = service.image_access.get(auto_update::image(&spec)).copied();
     if let Some(last) = service.last_auto_update() {
         auto_update::set_image(&mut spec, &last.declared_image, last.declared_platforms.clone());
     }
+
     let mut spec = without_empty_sections(spec);
     if let (Some(rule), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
         mode.replicas = rule.min;
     }
+
     if let Some(task) = &mut spec.task {
         task.force_update = 0;
+        // Refer to networks by name, so that a rollback finds one that has been recreated.
         for attachment in &mut task.networks {
             if let Some(network) = view.get_including_deleted::<Network>(&attachment.target) {
                 network.spec_name().clone_into(&mut attachment.target);
             }
         }
     }
-    let image = auto_update::image(&spec);
-    let mounted = spec.container().into_iter().flat_map(ContainerSpec::mounted_images);
-    let mounted = mounted.filter_map(|i| Some((i.to_owned(), *service.image_access.get(i)?)));
+
+    let mut image_access = BTreeMap::new();
+    for image in spec.container().into_iter().flat_map(ContainerSpec::mounted_images) {
+        if let Some(access) = service.image_access.get(image) {
+            image_access.insert(image.to_owned(), *access);
+        }
+    }
+    if let Some(access) = access {
+        image_access.insert(auto_update::image(&spec).to_owned(), access);
+    }
+
     Service {
-        image_access: mounted.chain(access.map(|access| (image.to_owned(), access))).collect(),
+        image_access,
         dns_scope: service.dns_scope.clone(),
         spec: Some(spec),
         ..Service::default()
@@ -83,6 +101,7 @@ pub fn declared_state(view: &View, service: &Service) -> Service {
 /// Returns whether both manifests describe the same specs.
 pub fn has_same_specs(left: &StackManifest, right: &StackManifest) -> bool {
     left.services.iter().map(|s| &s.spec).eq(right.services.iter().map(|s| &s.spec))
-        && (&left.networks, &left.secrets, &left.configs)
-            == (&right.networks, &right.secrets, &right.configs)
+        && left.networks == right.networks
+        && left.secrets == right.secrets
+        && left.configs == right.configs
 }

@@ -20,6 +20,8 @@ pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), 
         Some(stored) => {
             let current = stored.spec.clone().unwrap_or_default();
             keep_equivalent_settings(&mut spec, &current);
+
+            // A network outside of the stack can be used as it is, whatever its labels.
             let is_member = stack_name(&stored) == writer.stack;
             if !is_member {
                 spec.annotations.clone_from(&current.annotations);
@@ -34,11 +36,13 @@ pub fn apply(writer: &mut StackWriter<'_>, mut spec: NetworkSpec) -> Result<(), 
                     writer.stack
                 )));
             }
+
             let updated = network::apply_spec(writer.tx.view(), stored, spec).map_err(add_hint)?;
             writer.tx.update(updated.clone())?;
             updated
         }
     };
+
     writer.warnings.extend(network::warnings(writer.tx.view(), &written));
     Ok(())
 }

@@ -15,6 +15,7 @@ const STACK_ROLLED_BACK: Kind = Kind::new(
 )
 .notifies(EventType::Rollback);
 
+/// Reports each retained revision that a rollback has created.
 pub struct Rollbacks;
 
 impl Check<View> for Rollbacks {
@@ -39,6 +40,7 @@ impl Check<View> for Rollbacks {
 const QUOTA_EXCEEDED: Kind =
     Kind::new("quota-exceeded", Severity::Warning, "A stack uses more than its quota.");
 
+/// Reports the stacks whose usage is above their dedicated quota.
 pub struct Quotas;
 
 impl Check<View> for Quotas {

@@ -23,32 +23,44 @@ pub async fn list(
     for name in view.all::<Service>().map(stack_name).filter(|name| !name.is_empty()) {
         stacks.entry(name).or_default().services += 1;
     }
+
     for stack in view.all::<Stack>() {
         let summary = stacks.entry(stack.name()).or_default();
         summary.revision = stack.latest_revision();
         summary.follow = redact::follow(stack, context.client.as_ref());
         summary.drifted = drift::has_drifted(&view, stack);
     }
+
     let stacks =
         stacks.into_iter().map(|(name, stack)| StackSummary { name: name.into(), ..stack });
     Ok(ListStacksResponse { stacks: stacks.collect() })
 }
 
+/// Returns the revisions of a stack, and the objects of one revision or of the current state.
 pub async fn get(
     context: &ControlContext,
     request: GetStackRequest,
 ) -> Result<GetStackResponse, ApiError> {
-    let (view, stack) = (context.view().await?, request.stack.as_str());
+    let view = context.view().await?;
+    let stack = request.stack.as_str();
     require_stack(&view, stack)?;
+
     let stored = view.by_name::<Stack>(stack);
     let latest = stored.and_then(|stored| revision::latest_manifest(&view, stored));
     let current = current_manifest(&view, stack);
     let (objects, recorded) = match request.revision {
         0 => (&current, latest),
-        number => revision::find(&view, stack, number).map(|found| (found, Some(found)))?,
+        number => {
+            let manifest = revision::find(&view, stack, number)?;
+            (manifest, Some(manifest))
+        }
     };
+
+    // Only admins and the client that sent the Compose files may read them.
     let client = restricted_client(context.client.as_ref());
-    let readable = recorded.filter(|m| client.is_none_or(|c| c.id == m.source_client_id));
+    let readable = recorded
+        .filter(|manifest| client.is_none_or(|client| client.id == manifest.source_client_id));
+
     let networks = objects.networks.iter().filter_map(|spec| spec.annotations.as_ref());
     Ok(GetStackResponse {
         revisions: stored.map(|stored| stored.revisions.clone()).unwrap_or_default(),
@@ -64,12 +76,15 @@ pub async fn get(
     })
 }
 
+/// Compares two revisions. By default, compares the previous revision with the current state.
 pub async fn compare(
     context: &ControlContext,
     request: DiffStackRequest,
 ) -> Result<DiffStackResponse, ApiError> {
-    let (view, stack) = (context.view().await?, request.stack.as_str());
+    let view = context.view().await?;
+    let stack = request.stack.as_str();
     require_stack(&view, stack)?;
+
     let from = match request.from {
         0 => revision::previous_number(&view, stack).max(1),
         number => number,
@@ -78,6 +93,7 @@ pub async fn compare(
         0 => &current_manifest(&view, stack),
         number => revision::find(&view, stack, number)?,
     };
+
     let manifests = [revision::find(&view, stack, from)?, to];
     let changes = diff::between_manifests(context.client.as_ref(), stack, manifests);
     Ok(DiffStackResponse { changes })

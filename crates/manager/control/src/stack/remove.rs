@@ -19,18 +19,32 @@ pub async fn remove(
 ) -> Result<RemoveStackResponse, ApiError> {
     let stack = request.stack.as_str();
     operator::check_stack(context.client.as_ref(), stack)?;
-    let committed = context.write_idempotent(|tx| {
-        query::require_stack(tx.view(), stack)?;
-        // This ends following, which releases the secrets that it uses.
-        history::remove(tx, stack)?;
-        let mut response = RemoveStackResponse::default();
-        remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
-        remove_members::<Secret>(tx, stack, &mut response, secret_config::remove_one::<Secret>)?;
-        remove_members::<Config>(tx, stack, &mut response, secret_config::remove_one::<Config>)?;
-        remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
-        Ok(response)
-    });
-    Ok(committed.await?.unwrap_or_default())
+
+    let response = context
+        .write_idempotent(|tx| {
+            query::require_stack(tx.view(), stack)?;
+            // This ends following, which releases the secrets that it uses.
+            history::remove(tx, stack)?;
+
+            let mut response = RemoveStackResponse::default();
+            remove_members::<Service>(tx, stack, &mut response, service::remove_one)?;
+            remove_members::<Secret>(
+                tx,
+                stack,
+                &mut response,
+                secret_config::remove_one::<Secret>,
+            )?;
+            remove_members::<Config>(
+                tx,
+                stack,
+                &mut response,
+                secret_config::remove_one::<Config>,
+            )?;
+            remove_members::<Network>(tx, stack, &mut response, network::remove_one)?;
+            Ok(response)
+        })
+        .await?;
+    Ok(response.unwrap_or_default())
 }
 
 fn remove_members<T: Stored>(
@@ -42,6 +56,7 @@ fn remove_members<T: Stored>(
     let view = tx.view().clone();
     let mut objects: Vec<&T> = members(&view, stack).collect();
     objects.sort_by(|a, b| natural_cmp(a.name(), b.name()));
+
     for object in objects {
         match remove_one(tx, object.id()) {
             Ok(()) => response.changes.push(ObjectChange {

@@ -36,33 +36,31 @@ pub fn record(
     let declared = writer.declared_files.iter().map(String::as_str);
     let current = manifest::capture(writer.tx.view(), writer.stack, declared);
     let mut stack = stored.cloned().unwrap_or_else(|| new_stack(writer.new_id(), writer.stack));
+
     if stack.revisions.is_empty() {
         // Record the state of a stack that existed only as labels, so that its first deployment can be rolled back.
         let mut adopted = manifest::capture(before, writer.stack, std::iter::empty());
         if !adopted.services.is_empty() && !manifest::has_same_specs(&adopted, &current) {
             adopted.id = writer.new_id();
-            push(
-                writer,
-                &mut stack,
-                adopted,
-                StackRevision { action: "adopt".into(), ..Default::default() },
-            )?;
+            let cause = StackRevision { action: "adopt".into(), ..Default::default() };
+            push(writer, &mut stack, adopted, cause)?;
         }
     }
+
     let latest = latest_manifest(writer.tx.view(), &stack);
     if latest.is_none_or(|latest| !manifest::has_same_specs(latest, &current)) {
         let Origin { action, restored, sources, profiles, source_client_id, commit } = origin;
-        let (id, author) = (writer.manifest_id.clone(), writer.context.user.clone());
+        let id = writer.manifest_id.clone();
         let current = StackManifest { id, sources, profiles, source_client_id, ..current };
-        push(
-            writer,
-            &mut stack,
-            current,
-            StackRevision { action, author, commit, restored, ..Default::default() },
-        )?;
+
+        let author = writer.context.user.clone();
+        let cause = StackRevision { action, author, commit, restored, ..Default::default() };
+        push(writer, &mut stack, current, cause)?;
     }
+
     gc::remove_unused(writer)?;
     stack.managed_files = writer.managed_files.iter().cloned().collect();
+
     let number = stack.latest_revision();
     match stored {
         None => writer.tx.create(stack)?,
@@ -84,15 +82,18 @@ fn push(
     manifest: StackManifest,
     cause: StackRevision,
 ) -> Result<(), ApiError> {
-    let previous = latest_manifest(writer.tx.view(), stack);
-    let changed = previous.map(|previous| diff::changed_names([previous, &manifest]));
-    let mut changed = changed.unwrap_or_default().join(", ");
+    let mut changed = match latest_manifest(writer.tx.view(), stack) {
+        Some(previous) => diff::changed_names([previous, &manifest]).join(", "),
+        None => String::new(),
+    };
     sanitize::truncate_middle(&mut changed, MAX_CHANGED_BYTES);
+
     let number = stack.latest_revision() + 1;
     let created_at = Some(time::from_nanos(writer.context.clock.now_nanos()));
     let manifest_id = manifest.id.clone();
     stack.revisions.push(StackRevision { number, created_at, changed, manifest_id, ..cause });
     writer.tx.create(StackManifest { annotations: annotations("", writer.stack), ..manifest })?;
+
     let excess = stack.revisions.len().saturating_sub(MAX_REVISIONS);
     for evicted in stack.revisions.drain(..excess) {
         writer.tx.remove::<StackManifest>(&evicted.manifest_id)?;
@@ -113,20 +114,23 @@ pub fn latest_manifest<'v>(view: &'v View, stack: &Stack) -> Option<&'v StackMan
 /// Returns the manifest of revision `number`. The error lists the available revisions.
 pub fn find<'v>(view: &'v View, stack: &str, number: u64) -> Result<&'v StackManifest, ApiError> {
     let revisions = view.by_name::<Stack>(stack).map_or(&[][..], |stack| &stack.revisions);
-    let revision = revisions.iter().find(|revision| revision.number == number);
-    revision.and_then(|revision| view.get(&revision.manifest_id)).ok_or_else(|| {
-        let numbers: Vec<String> = revisions.iter().map(|r| r.number.to_string()).collect();
-        ApiError::NotFound(match (number, numbers.is_empty()) {
-            (_, true) => format!(
-                "stack {stack} has no revisions: 'swarmctl stack deploy' records the first one"
-            ),
-            (0, _) => format!("stack {stack} has no previous revision"),
-            _ => format!(
-                "stack {stack} has no revision {number}; available revisions: {}",
-                numbers.join(", ")
-            ),
-        })
-    })
+    if let Some(revision) = revisions.iter().find(|revision| revision.number == number)
+        && let Some(manifest) = view.get(&revision.manifest_id)
+    {
+        return Ok(manifest);
+    }
+
+    let message = if revisions.is_empty() {
+        format!("stack {stack} has no revisions: 'swarmctl stack deploy' records the first one")
+    } else if number == 0 {
+        format!("stack {stack} has no previous revision")
+    } else {
+        let numbers: Vec<String> =
+            revisions.iter().map(|revision| revision.number.to_string()).collect();
+        let numbers = numbers.join(", ");
+        format!("stack {stack} has no revision {number}; available revisions: {numbers}")
+    };
+    Err(ApiError::NotFound(message))
 }
 
 /// Returns the number of the revision before the latest, or 0 if there is none.

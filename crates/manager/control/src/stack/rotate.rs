@@ -43,11 +43,13 @@ pub fn apply<T: StackFile>(
     let in_stack: Vec<&T> = members(&view, writer.stack).collect();
     let keeps_any = declarations.iter().any(|declared| declared.is_kept);
     let current = keeps_any.then(|| current_manifest(&view, writer.stack));
+
     let mut selected = VersionNames::new();
     for Declared { object, external, location, is_digest, is_kept } in declarations {
         if *is_digest && phase == Phase::Upload {
             continue;
         }
+
         let base = object.name();
         let first = view.by_name::<T>(base);
         if *external {
@@ -56,17 +58,27 @@ pub fn apply<T: StackFile>(
             }
             continue;
         }
-        let versions =
-            in_stack.iter().copied().filter(|file| declared.is_version(base, file.name()));
-        writer.managed_files.extend(versions.clone().map(|file| file.id().to_owned()));
-        // As in Docker, an object with the declared name joins the stack. Comparing the data of an object that the caller
-        // may not use would let the caller guess it.
-        let readable = versions.chain(first).filter(|file| check_readable(client, *file).is_ok());
-        let matching = readable.filter(|file| match is_kept {
-            true => is_current(current.as_ref(), *file, object),
-            false => file.has_same_content(object, *is_digest),
-        });
-        let (id, name) = match matching.max_by_key(|file| file.created_index()) {
+
+        let versions: Vec<&T> = in_stack
+            .iter()
+            .copied()
+            .filter(|file| declared.is_version(base, file.name()))
+            .collect();
+        writer.managed_files.extend(versions.iter().map(|file| file.id().to_owned()));
+
+        // As in Docker, an existing object with the declared name joins the stack.
+        let mut candidates = versions;
+        candidates.extend(first);
+        // Comparing the data of an object that the caller may not use would let the caller guess
+        // it.
+        candidates.retain(|file| check_readable(client, *file).is_ok());
+        if *is_kept {
+            candidates.retain(|file| is_current(current.as_ref(), *file, object));
+        } else {
+            candidates.retain(|file| file.has_same_content(object, *is_digest));
+        }
+
+        let (id, name) = match candidates.into_iter().max_by_key(|file| file.created_index()) {
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
@@ -81,22 +93,34 @@ pub fn apply<T: StackFile>(
                 )));
             }
             None => {
-                let is_used = |name: &str| writer.tx.view().by_name::<T>(name).is_some();
-                let name = version_name(base, declared.next_unused(base, is_used));
-                let id = writer.new_id();
-                let mut new = object.with_identity(&id, &name);
-                if name != base {
-                    new.set_version_of(base);
-                }
-                secret_config::create_one(writer.tx, new).map_err(|error| error.at(location))?;
-                (id, name)
+                create_version(writer, &declared, object).map_err(|error| error.at(location))?
             }
         };
+
         writer.managed_files.insert(id.clone());
         writer.declared_files.insert(id);
         selected.insert(base.to_owned(), name);
     }
     Ok(selected)
+}
+
+/// Stores `object` under the first free version name. Returns the ID and that name.
+fn create_version<T: StackFile>(
+    writer: &mut StackWriter<'_>,
+    declared: &DeclaredNames<'_>,
+    object: &T,
+) -> Result<(String, String), ApiError> {
+    let base = object.name();
+    let number = declared.next_unused(base, |name| writer.tx.view().by_name::<T>(name).is_some());
+    let name = version_name(base, number);
+    let id = writer.new_id();
+
+    let mut new = object.with_identity(&id, &name);
+    if name != base {
+        new.set_version_of(base);
+    }
+    secret_config::create_one(writer.tx, new)?;
+    Ok((id, name))
 }
 
 /// Returns whether the stack uses `stored`, and containers would receive it as `declared` specifies.

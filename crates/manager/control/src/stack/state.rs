@@ -26,6 +26,7 @@ pub fn check(view: &View, stack: &str, expected: &str) -> Result<String, ApiErro
 /// such a value creates a new object or a new spec version. Object versions are unsuitable, because status updates change them.
 fn identify(view: &View, stack: &str) -> String {
     let revision = view.by_name::<Stack>(stack).map_or(0, Stack::latest_revision);
+
     let mut parts = Vec::new();
     for service in members::<Service>(view, stack) {
         let visible = service.spec.as_ref().map(redacted_spec).unwrap_or_default();
@@ -36,6 +37,7 @@ fn identify(view: &View, stack: &str) -> String {
     }
     parts.extend(members::<Secret>(view, stack).map(|secret| hash((secret.id(), secret.labels()))));
     parts.extend(members::<Config>(view, stack).map(|config| hash((config.id(), config.labels()))));
+
     parts.sort_unstable();
     format!("{revision}-{:016x}", hash(parts))
 }

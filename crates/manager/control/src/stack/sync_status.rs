@@ -34,17 +34,21 @@ pub fn advance(follow: &mut StackFollow, transition: Transition<'_>, new_id: &st
         Transition::Reported(_, SyncOutcome::Rejected | SyncOutcome::Unchanged, _) => (false, true),
         Transition::Reported(..) => (false, false),
     };
+
     follow.requests += u64::from(is_request);
     if invalidates {
         new_id.clone_into(&mut follow.sync_id);
         follow.redeploy = is_request;
     }
+
     let status = follow.status.get_or_insert_default();
     let Some(state) = record(status, transition, now) else { return };
     if state != status.state() || status.changed_at.is_none() {
         status.set_state(state);
         status.changed_at = Some(time::from_nanos(now));
     }
+
+    // Clear the details that belong to other states.
     if state != SyncState::Syncing {
         status.syncing_commit.clear();
     }
@@ -71,7 +75,8 @@ fn record(status: &mut FollowStatus, transition: Transition<'_>, now: i64) -> Op
         Transition::Applied(attempt, revision) => {
             status.completed_requests = status.completed_requests.max(attempt.requests);
             status.applied_commit.clone_from(&attempt.commit);
-            (status.applied_at, status.applied_revision) = (Some(time::from_nanos(now)), revision);
+            status.applied_at = Some(time::from_nanos(now));
+            status.applied_revision = revision;
             let warnings = attempt.warnings.iter().take(MAX_WARNINGS);
             status.warnings = warnings.map(|text| to_stored(text, MAX_WARNING_BYTES)).collect();
             status.failure = None;

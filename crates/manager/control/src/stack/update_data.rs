@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{ChangeAction, ContainerSpec, HttpRoute, Secret, Service, ServiceSpec, Stack};
+use swarm_api::{ChangeAction, ContainerSpec, HttpRoute, Secret, Service, Stack};
 use swarm_raft_store::{Transaction, View};
 use swarm_rpc::{AppliedService, UpdateDataResponse};
 
@@ -30,17 +30,23 @@ pub async fn update_data<T: StackFile>(
     data: &[u8],
 ) -> Result<UpdateDataResponse, ApiError> {
     let new_id = context.nth_new_id(0);
-    let committed = context.write_idempotent(|tx| {
-        let before = tx.view().clone();
-        let current = current_version::<T>(&before, reference)?;
-        if stack_name(current) != stack {
-            let message = format!("{} {reference} was changed concurrently: try again", T::NOUN);
-            return Err(ApiError::Conflict(message));
-        }
-        let new = current.with_data(data).with_identity(&new_id, base_name(current));
-        replace(context, tx, &before, new)
-    });
-    match committed.await? {
+
+    let committed = context
+        .write_idempotent(|tx| {
+            let before = tx.view().clone();
+            let current = current_version::<T>(&before, reference)?;
+            if stack_name(current) != stack {
+                let message =
+                    format!("{} {reference} was changed concurrently: try again", T::NOUN);
+                return Err(ApiError::Conflict(message));
+            }
+
+            let new = current.with_data(data).with_identity(&new_id, base_name(current));
+            replace(context, tx, &before, new)
+        })
+        .await?;
+
+    match committed {
         Some(response) => Ok(response),
         None => earlier_response::<T>(&context.store.view(), reference, &new_id),
     }
@@ -51,20 +57,27 @@ pub fn current_version<'v, T: StackFile>(
     view: &'v View,
     reference: &str,
 ) -> Result<&'v T, ApiError> {
-    let newest =
-        view.all::<T>().filter(|file| !reference.is_empty() && file.version_of() == reference);
-    let found = match newest.max_by_key(|file| file.created_index()) {
+    let newest = view
+        .all::<T>()
+        .filter(|file| !reference.is_empty() && file.version_of() == reference)
+        .max_by_key(|file| file.created_index());
+    let found = match newest {
         Some(newest) if view.by_name::<T>(reference).is_none() => newest,
         _ => view.resolve::<T>(reference)?,
     };
-    let named = view.by_name::<T>(base_name(found));
-    Ok(named.filter(|named| stack_name(*named) == stack_name(found)).unwrap_or(found))
+
+    // `reference` may name a replaced version. An object of another stack is not its successor.
+    match view.by_name::<T>(base_name(found)) {
+        Some(named) if stack_name(named) == stack_name(found) => Ok(named),
+        _ => Ok(found),
+    }
 }
 
 /// Removes a secret or config. If `reference` is its name, also removes the unused versions that updates have replaced.
 pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Result<(), ApiError> {
     let view = tx.view().clone();
     secret_config::remove_one::<T>(tx, reference)?;
+
     // Clients that remove all objects of a stack pass each ID, and expect each to exist.
     let Some(removed) = view.by_name::<T>(reference) else { return Ok(()) };
     let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
@@ -78,9 +91,14 @@ pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Resul
 }
 
 fn base_name<T: StackFile>(file: &T) -> &str {
-    Some(file.version_of()).filter(|base| !base.is_empty()).unwrap_or(file.name())
+    match file.version_of() {
+        "" => file.name(),
+        base => base,
+    }
 }
 
+/// Makes `new` the current version of its name, unless an existing version with its data can be
+/// used.
 fn replace<T: StackFile>(
     context: &ControlContext,
     tx: &mut Transaction,
@@ -88,33 +106,46 @@ fn replace<T: StackFile>(
     new: T,
 ) -> Result<UpdateDataResponse, ApiError> {
     let name = new.name().to_owned();
-    let versions = members::<T>(before, stack_name(&new));
-    let versions: Vec<&T> = versions.filter(|file| base_name(*file) == name).collect();
+    let versions: Vec<&T> =
+        members::<T>(before, stack_name(&new)).filter(|file| base_name(*file) == name).collect();
+
     // Comparing the data would let an unauthorized caller guess it.
-    versions.iter().try_for_each(|file| check_readable(context.client.as_ref(), *file))?;
+    for file in &versions {
+        check_readable(context.client.as_ref(), *file)?;
+    }
+
     if swarm_api::stack::is_system(new.labels()) {
         let message = format!("{} {name} is managed by 'swarmctl registry'", T::NOUN);
         return Err(ApiError::Invalid(message));
     }
     secret_config::validate(&new)?;
+
     let (same, stale): (Vec<&T>, Vec<&T>) =
         versions.iter().copied().partition(|file| file.has_same_content(&new, false));
     let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id()).collect();
     let users = users(before, &stale);
-    let is_effective = |file: &T| users.is_empty() && is_deployed(before, file);
-    let existing = same.into_iter().find(|file| file.name() == name || is_effective(file));
+
+    // A version with the same data is reused if it has the name. So is one that a deployment has
+    // stored as `NAME-2`, provided that the services use it and none uses other data.
+    let existing = same
+        .into_iter()
+        .find(|file| file.name() == name || (users.is_empty() && is_deployed(before, *file)));
     let id = existing.map_or(new.id(), |file| file.id()).to_owned();
     let created = existing.is_none();
     if created {
         take_name(tx, new, &versions)?;
     }
+
     let mut applier = ServiceApplier::new(context);
-    let apply =
-        |service: &&Service| applier.apply(tx, retarget::<T>(before, service, &stale, &id, &name));
-    let services: Vec<AppliedService> = users.iter().map(apply).collect::<Result<_, _>>()?;
+    let mut services = Vec::new();
+    for service in &users {
+        let desired = retarget::<T>(before, service, &stale, &id, &name);
+        services.push(applier.apply(tx, desired)?);
+    }
+
     if created || !services.is_empty() {
-        let stacks = users.iter().map(|service| stack_name(*service));
-        let stacks = stacks.chain(versions.iter().map(|file| stack_name(*file))).collect();
+        let mut stacks: BTreeSet<&str> = users.iter().map(|service| stack_name(*service)).collect();
+        stacks.extend(versions.iter().map(|file| stack_name(*file)));
         record(context, tx, before, stacks, &stale, format!("update {} {name}", T::NOUN))?;
         remove_unused(tx, &versions, &id)?;
     }
@@ -130,13 +161,16 @@ fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
 
 /// Returns the services whose spec references one of `ids`, sorted by name.
 fn users<'v>(view: &'v View, ids: &BTreeSet<&str>) -> Vec<&'v Service> {
-    let is_user = |service: &&Service| {
-        let container = service.spec.as_ref().and_then(ServiceSpec::container);
-        let routed = service.spec.iter().flat_map(|spec| in_use::route_secrets(view, &spec.routes));
-        let mounted = container.into_iter().flat_map(ContainerSpec::file_ids);
-        mounted.chain(routed).any(|id| ids.contains(id))
-    };
-    let mut services: Vec<&Service> = view.all::<Service>().filter(is_user).collect();
+    let mut services = Vec::new();
+    for service in view.all::<Service>() {
+        let Some(spec) = &service.spec else { continue };
+        let mounted = spec.container().into_iter().flat_map(ContainerSpec::file_ids);
+        let routed = in_use::route_secrets(view, &spec.routes);
+        if mounted.chain(routed).any(|id| ids.contains(id)) {
+            services.push(service);
+        }
+    }
+
     services.sort_by_key(|service| service.name());
     services
 }
@@ -168,6 +202,7 @@ fn retarget<T: StackFile>(
             name.clone_into(reference_name);
         }
     }
+
     let routes = spec.iter_mut().flat_map(|spec| &mut spec.routes);
     for secret in routes.flat_map(HttpRoute::secret_names_mut) {
         if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id())) {
@@ -187,23 +222,26 @@ fn record(
     action: String,
 ) -> Result<(), ApiError> {
     for (index, stack) in stacks.into_iter().enumerate() {
-        let stored = before.by_name::<Stack>(stack);
-        let Some(latest) = stored.and_then(|stored| revision::latest_manifest(before, stored))
-        else {
-            continue;
-        };
+        let Some(stored) = before.by_name::<Stack>(stack) else { continue };
+        let Some(latest) = revision::latest_manifest(before, stored) else { continue };
+
         let mut writer = StackWriter::new(context, tx, stack);
         writer.manifest_id = context.nth_new_id(1 + index);
         let declared = latest.file_ids().filter(|id| !stale.contains(id));
         writer.declared_files = declared.map(str::to_owned).collect();
+
         // The stack still matches its commit if only an external object has changed.
         let current = manifest::capture(before, stack, latest.file_ids());
         let matches_commit = manifest::has_same_specs(latest, &current)
             && !latest.file_ids().any(|id| stale.contains(id));
-        let previous = stored.and_then(|stored| stored.revisions.last()).filter(|_| matches_commit);
+        let commit = match stored.revisions.last() {
+            Some(previous) if matches_commit => previous.commit.clone(),
+            _ => String::new(),
+        };
+
         let origin = Origin {
             restored: 0,
-            commit: previous.map(|revision| revision.commit.clone()).unwrap_or_default(),
+            commit,
             action: action.clone(),
             sources: latest.sources.clone(),
             profiles: latest.profiles.clone(),
@@ -236,16 +274,23 @@ fn earlier_response<T: StackFile>(
     new_id: &str,
 ) -> Result<UpdateDataResponse, ApiError> {
     let created = view.get::<T>(new_id);
-    let file = created.map_or_else(|| current_version::<T>(view, reference), Ok)?;
-    let to_applied = |service: &Service| AppliedService {
-        id: service.id.clone(),
-        name: service.name().to_owned(),
-        action: Some(ChangeAction::Updated.into()),
+    let file = match created {
+        Some(file) => file,
+        None => current_version::<T>(view, reference)?,
     };
+
+    let services = users(view, &[file.id()].into())
+        .into_iter()
+        .map(|service| AppliedService {
+            id: service.id.clone(),
+            name: service.name().to_owned(),
+            action: Some(ChangeAction::Updated.into()),
+        })
+        .collect();
     Ok(UpdateDataResponse {
         id: file.id().to_owned(),
         name: base_name(file).to_owned(),
         created: created.is_some(),
-        services: users(view, &[file.id()].into()).into_iter().map(to_applied).collect(),
+        services,
     })
 }

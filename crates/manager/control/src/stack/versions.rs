@@ -15,6 +15,7 @@ pub fn version_name(base: &str, number: usize) -> String {
     if full.len() <= MAX_NAME_LEN {
         return full;
     }
+
     let suffix = format!("-{:08x}-{number}", checksum(base));
     let prefix: String = base.chars().take(MAX_NAME_LEN - suffix.len()).collect();
     prefix + &suffix
@@ -45,19 +46,25 @@ impl<'a> DeclaredNames<'a> {
 
     /// Returns whether `candidate` is the name of a version of `base`.
     pub fn is_version(&self, base: &str, candidate: &str) -> bool {
+        if candidate == base {
+            return true;
+        }
+
         let number = candidate.rsplit_once('-').and_then(|(_, number)| number.parse().ok());
-        candidate == base
-            || number.is_some_and(|number| version_name(base, number) == candidate)
-                && !self.0.contains(candidate)
+        let has_version_name = number.is_some_and(|number| version_name(base, number) == candidate);
+        has_version_name && !self.0.contains(candidate)
     }
 
     /// Returns the lowest available version number for `base`. There may be gaps because unused versions are removed.
     pub fn next_unused(&self, base: &str, is_used: impl Fn(&str) -> bool) -> usize {
-        let is_free = |number: &usize| {
-            let name = version_name(base, *number);
-            !is_used(&name) && self.is_version(base, &name)
-        };
-        (1_usize..).find(is_free).unwrap_or(1)
+        let mut number = 1;
+        loop {
+            let name = version_name(base, number);
+            if !is_used(&name) && self.is_version(base, &name) {
+                return number;
+            }
+            number += 1;
+        }
     }
 }
 

@@ -36,12 +36,17 @@ impl StatusCache {
         if summary.total < MIN_TASKS {
             return compute();
         }
+
         let inputs = (service.version(), summary, task_counts(view, service));
-        if let Some((_, status)) = self.0.lock().get(&service.id).filter(|(i, _)| *i == inputs) {
+        if let Some((cached_inputs, status)) = self.0.lock().get(&service.id)
+            && *cached_inputs == inputs
+        {
             return status.clone();
         }
+
         let status = compute();
         let mut entries = self.0.lock();
+        // Prune the entries of removed services once they are the majority.
         if entries.len() > 2 * view.count::<Service>() {
             entries.retain(|id, _| view.get::<Service>(id).is_some());
         }

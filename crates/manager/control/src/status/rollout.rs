@@ -11,17 +11,27 @@ use swarm_raft_store::View;
 pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> RolloutStatus {
     if service.is_job() {
         let (state, reason) = job_state(service.latest_run());
-        let (done, total) = (counts.completed, counts.total_completions);
-        return RolloutStatus { state: state.into(), done, total, reason };
+        return RolloutStatus {
+            state: state.into(),
+            done: counts.completed,
+            total: counts.total_completions,
+            reason,
+        };
     }
-    let tasks = view.tasks_by_service(&service.id).filter(|task| service.is_current_task(task));
+
     // Canary tasks replace nothing until they are promoted.
-    let tasks = tasks.filter(|task| !task.canary);
-    let (slots, restart) = (slot::group(tasks), service.restart_policy());
+    let tasks = view
+        .tasks_by_service(&service.id)
+        .filter(|task| service.is_current_task(task) && !task.canary);
+    let slots = slot::group(tasks);
+    let restart = service.restart_policy();
+
+    let total = counts.desired;
     let done = slots.values().filter(|tasks| is_slot_done(tasks, &restart)).count() as u64;
-    let (done, total) = (done.min(counts.desired), counts.desired);
-    let reason = service.update_status.as_ref().map(|s| s.reason.clone()).unwrap_or_default();
-    let failure = || slots.values().find_map(|tasks| permanent_failure(tasks, &restart));
+    let done = done.min(total);
+
+    let reason =
+        service.update_status.as_ref().map(|status| status.reason.clone()).unwrap_or_default();
     let (state, reason) = match service.update_state() {
         _ if service.canary.as_ref().is_some_and(|canary| canary.promote) => {
             (State::Progressing, String::new())
@@ -32,7 +42,8 @@ pub(super) fn status(view: &View, service: &Service, counts: ServiceCounts) -> R
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => (State::Paused, reason),
         _ if service.canary.is_some() => (State::Progressing, reason),
         _ if done < total
-            && let Some(failure) = failure() =>
+            && let Some(failure) =
+                slots.values().find_map(|tasks| permanent_failure(tasks, &restart)) =>
         {
             (State::Failed, failure)
         }
@@ -69,6 +80,7 @@ fn permanent_failure(tasks: &[&Task], restart: &RestartPolicy) -> Option<String>
     if !tasks.iter().all(|task| task.is_terminal()) {
         return None;
     }
+
     if restart.condition() == RestartCondition::None {
         return Some(format!("{} (restart condition is none)", last.describe_failure()));
     }

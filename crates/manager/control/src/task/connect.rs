@@ -12,18 +12,24 @@ use crate::context::ControlContext;
 use crate::network;
 use crate::operator::dns_scope;
 
+/// Connects a running task to a network, and allocates its address there.
 pub async fn connect(
     context: &ControlContext,
     request: ConnectTaskRequest,
 ) -> Result<ConnectTaskResponse, ApiError> {
     for alias in &request.aliases {
-        let valid = alias.split('.').try_for_each(name::validate_service);
-        valid.map_err(|error| ApiError::Invalid(format!("alias {alias}: {error}")))?;
+        for label in alias.split('.') {
+            name::validate_service(label)
+                .map_err(|error| ApiError::Invalid(format!("alias {alias}: {error}")))?;
+        }
     }
+
     let view = context.view().await?;
     // Reading all tasks would block the runtime.
-    let connector = tokio::task::spawn_blocking(move || NetworkConnector::new(&view)).await;
-    let mut connector = connector.map_err(|e| ApiError::Internal(format!("addresses: {e}")))?;
+    let mut connector = tokio::task::spawn_blocking(move || NetworkConnector::new(&view))
+        .await
+        .map_err(|error| ApiError::Internal(format!("addresses: {error}")))?;
+
     let commit = context.write_idempotent(|tx| {
         let view = tx.view().clone();
         let task = find::task(&view, &request.task)?;
@@ -34,6 +40,7 @@ pub async fn connect(
             aliases: request.aliases.clone(),
             ..NetworkAttachment::default()
         };
+
         let mut connected =
             connector.connect(&view, task, attachment).map_err(ApiError::Conflict)?;
         if let Some(network) = connected.network {
@@ -42,16 +49,18 @@ pub async fn connect(
         if let Some(node) = connected.node {
             tx.update(node)?;
         }
+
         dns_scope::restrict_task(context.client.as_ref(), tx, &mut connected.task)?;
         let task_id = connected.task.id.clone();
         tx.update(connected.task)?;
         Ok((task_id, network.id.clone()))
     });
-    let (task, network_id) =
-        load_result(context, commit.await?, (&request.task, &request.network))?;
+
+    let (task, network_id) = load_result(context, commit.await?, &request.task, &request.network)?;
     Ok(ConnectTaskResponse { task: Some(task), network_id })
 }
 
+/// Marks an attachment that [`connect`] has added as detaching. The task's node then removes it.
 pub async fn disconnect(
     context: &ControlContext,
     request: DisconnectTaskRequest,
@@ -59,7 +68,9 @@ pub async fn disconnect(
     let commit = context.write_idempotent(|tx| {
         let mut task = find::task(tx.view(), &request.task)?.clone();
         let network = tx.view().resolve::<Network>(&request.network)?.clone();
-        let (name, task_name) = (network.name(), task.slot_name());
+        let name = network.name();
+        let task_name = task.slot_name();
+
         let attached = task.networks.iter_mut().find(|a| a.network_id == network.id);
         match attached {
             None => {
@@ -78,8 +89,8 @@ pub async fn disconnect(
         tx.update(task.clone())?;
         Ok((task.id, network.id))
     });
-    let (task, network_id) =
-        load_result(context, commit.await?, (&request.task, &request.network))?;
+
+    let (task, network_id) = load_result(context, commit.await?, &request.task, &request.network)?;
     Ok(DisconnectTaskResponse { task: Some(task), network_id })
 }
 
@@ -87,7 +98,8 @@ pub async fn disconnect(
 fn load_result(
     context: &ControlContext,
     committed: Option<(String, String)>,
-    (task, network): (&str, &str),
+    task: &str,
+    network: &str,
 ) -> Result<(Task, String), ApiError> {
     match committed {
         Some((task_id, network_id)) => Ok((context.read_back(&task_id)?, network_id)),
@@ -104,62 +116,77 @@ fn resolve_attachable<'v>(
     reference: &str,
     task: &Task,
 ) -> Result<&'v Network, ApiError> {
-    let task_name = task.slot_name();
-    let conflict = |message: String| Err(ApiError::Conflict(message));
-    if task.state() != TaskState::Running || !task.should_run() {
-        let state = task.state().as_str_name().to_lowercase();
-        return conflict(format!("task {task_name} is not running ({state})"));
-    }
-    let spec_networks = task.spec.as_ref().map_or(&[][..], |spec_networks| &spec_networks.networks);
-    if let Some(exclusive) =
-        spec_networks.iter().find(|n| matches!(n.target.as_str(), "host" | "none"))
-    {
-        let network = &exclusive.target;
-        return conflict(format!(
-            "task {task_name} uses network {network}, which cannot be combined with other networks"
-        ));
-    }
-    let access = task.container().and_then(|container| container.host_access.as_ref());
-    if let Some(service) = access.map(|a| &a.network_service).filter(|name| !name.is_empty()) {
-        return conflict(format!("task {task_name} uses the network of service {service}"));
-    }
+    check_can_connect(task)?;
     if name::is_predefined_network(reference) {
-        return conflict(format!("a task cannot be connected to the {reference} network"));
+        return Err(ApiError::Conflict(format!(
+            "a task cannot be connected to the {reference} network"
+        )));
     }
+
     let network = view.resolve::<Network>(reference)?;
     let name = network.name();
-    let is_attachable = network.spec.as_ref().is_some_and(|spec| spec.attachable);
     if network.is_ingress() || network.driver().is_lan() || network.is_configured_per_node() {
-        return conflict(format!(
+        return Err(ApiError::Conflict(format!(
             "only services can attach to network {name}, not individual tasks"
-        ));
+        )));
     }
+
     // Bridge networks are open to every container on the node.
+    let is_attachable = network.spec.as_ref().is_some_and(|spec| spec.attachable);
     if !is_attachable && network.driver() == Driver::Overlay {
-        return conflict(format!(
+        return Err(ApiError::Conflict(format!(
             "network {name} not manually attachable: it was created without --attachable"
-        ));
+        )));
     }
-    match task.networks.iter().find(|a| a.network_id == network.id) {
-        None => {}
-        Some(attachment) if attachment.detaching => {
-            return conflict(format!(
+
+    let task_name = task.slot_name();
+    if let Some(existing) = task.networks.iter().find(|existing| existing.network_id == network.id)
+    {
+        if existing.detaching {
+            return Err(ApiError::Conflict(format!(
                 "task {task_name} is still disconnecting from network {name}: try again"
-            ));
-        }
-        Some(_) => {
-            return Err(ApiError::AlreadyExists(format!(
-                "task {task_name} is already connected to network {name}"
             )));
         }
+        return Err(ApiError::AlreadyExists(format!(
+            "task {task_name} is already connected to network {name}"
+        )));
     }
-    let attached = task.networks.iter().filter_map(|a| view.get::<Network>(&a.network_id));
-    match network::find_overlap(network, attached) {
-        None => Ok(network),
-        Some((other, subnet, other_subnet)) => conflict(format!(
+
+    let attached =
+        task.networks.iter().filter_map(|existing| view.get::<Network>(&existing.network_id));
+    if let Some((other, subnet, other_subnet)) = network::find_overlap(network, attached) {
+        return Err(ApiError::Conflict(format!(
             "task {task_name} cannot connect to both network {name} and network {}: subnets \
              {subnet} and {other_subnet} overlap",
             other.name()
-        )),
+        )));
     }
+    Ok(network)
+}
+
+/// Rejects a task that is not running, or whose network mode excludes further networks.
+fn check_can_connect(task: &Task) -> Result<(), ApiError> {
+    let task_name = task.slot_name();
+    if task.state() != TaskState::Running || !task.should_run() {
+        let state = task.state().as_str_name().to_lowercase();
+        return Err(ApiError::Conflict(format!("task {task_name} is not running ({state})")));
+    }
+
+    let mut targets =
+        task.spec.iter().flat_map(|spec| &spec.networks).map(|config| config.target.as_str());
+    if let Some(network) = targets.find(|target| matches!(*target, "host" | "none")) {
+        return Err(ApiError::Conflict(format!(
+            "task {task_name} uses network {network}, which cannot be combined with other networks"
+        )));
+    }
+
+    if let Some(access) = task.container().and_then(|container| container.host_access.as_ref())
+        && !access.network_service.is_empty()
+    {
+        let service = &access.network_service;
+        return Err(ApiError::Conflict(format!(
+            "task {task_name} uses the network of service {service}"
+        )));
+    }
+    Ok(())
 }

@@ -10,30 +10,47 @@ pub fn service_or_task<'v>(
     view: &'v View,
     reference: &str,
 ) -> Result<(&'v Service, Option<&'v Task>), ApiError> {
-    let not_found = || ApiError::NotFound(format!("no such task or service: {reference}"));
-    let map_error = |error| match error {
-        ResolveError::NotFound { .. } => not_found(),
-        error => error.into(),
-    };
-    if let Some((service, slot)) = reference.split_once('.') {
-        let service = view.resolve::<Service>(service).map_err(map_error)?;
-        let in_slot = |t: &&Task| match slot.parse::<u64>() {
-            Ok(number) if t.slot != 0 => t.slot == number,
-            _ => t.slot == 0 && (t.node_id == slot || owns_hostname(view, &t.node_id, slot)),
-        };
-        let sort_key = |t: &&Task| (is_live(t), t.created_index(), t.id.clone());
-        let task = view.tasks_by_service(&service.id).filter(in_slot).max_by_key(sort_key);
-        return Ok((service, Some(task.ok_or_else(not_found)?)));
-    }
-    match view.resolve::<Service>(reference) {
-        Ok(service) => Ok((service, None)),
-        Err(error @ ResolveError::Ambiguous { .. }) => Err(error.into()),
-        Err(_) => {
-            let task = view.resolve::<Task>(reference).map_err(map_error)?;
-            // The tasks of a removed service are about to be removed too.
-            let service = view.get::<Service>(&task.service_id).ok_or_else(not_found)?;
-            Ok((service, Some(task)))
+    match find_service_or_task(view, reference) {
+        Ok(Some(found)) => Ok(found),
+        Ok(None) | Err(ResolveError::NotFound { .. }) => {
+            Err(ApiError::NotFound(format!("no such task or service: {reference}")))
         }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn find_service_or_task<'v>(
+    view: &'v View,
+    reference: &str,
+) -> Result<Option<(&'v Service, Option<&'v Task>)>, ResolveError> {
+    if let Some((service, slot)) = reference.split_once('.') {
+        let service = view.resolve::<Service>(service)?;
+        let task = view
+            .tasks_by_service(&service.id)
+            .filter(|task| is_in_slot(view, task, slot))
+            .max_by_key(|task| (is_live(task), task.created_index(), &task.id));
+        return Ok(task.map(|task| (service, Some(task))));
+    }
+
+    match view.resolve::<Service>(reference) {
+        Ok(service) => Ok(Some((service, None))),
+        Err(error @ ResolveError::Ambiguous { .. }) => Err(error),
+        Err(_) => {
+            let task = view.resolve::<Task>(reference)?;
+            // The tasks of a removed service are about to be removed too.
+            let service = view.get::<Service>(&task.service_id);
+            Ok(service.map(|service| (service, Some(task))))
+        }
+    }
+}
+
+/// Returns whether `slot` is the task's slot number or, for a global task, its node's ID or
+/// hostname.
+fn is_in_slot(view: &View, task: &Task, slot: &str) -> bool {
+    if task.slot == 0 {
+        task.node_id == slot || owns_hostname(view, &task.node_id, slot)
+    } else {
+        slot.parse() == Ok(task.slot)
     }
 }
 

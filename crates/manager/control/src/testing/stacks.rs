@@ -11,19 +11,20 @@ pub fn shop(secret: &str, config: &str) -> StackSpec {
     let mut web = spec("shop_web");
     let task = web.task.as_mut().unwrap();
     task.networks.push(NetworkAttachmentConfig { target: "shop_net".into(), ..Default::default() });
+
     let file = |name: &str| Some(FileTarget { name: name.into(), ..FileTarget::default() });
     let container = task.container.as_mut().unwrap();
-    let (secret_name, config_name) = ("shop_key".into(), "shop_conf".into());
     container.secrets.push(SecretReference {
-        secret_name,
+        secret_name: "shop_key".into(),
         file: file("key"),
         ..Default::default()
     });
     container.configs.push(ConfigReference {
-        config_name,
+        config_name: "shop_conf".into(),
         file: file("conf"),
         ..Default::default()
     });
+
     let network = NetworkSpec { annotations: annotations("shop_net"), ..Default::default() };
     let secret = SecretSpec {
         annotations: annotations("shop_key"),
@@ -35,6 +36,7 @@ pub fn shop(secret: &str, config: &str) -> StackSpec {
         data: config.into(),
         ..Default::default()
     };
+
     StackSpec {
         name: "shop".into(),
         services: vec![declare(web)],
@@ -118,7 +120,8 @@ pub fn names<T: Stored>(context: &ControlContext) -> Vec<String> {
 
 /// Returns the data of the secret and the config that `shop_web` references.
 pub fn web_files(context: &ControlContext) -> [String; 2] {
-    let (view, service) = (context.store.view(), stored::<Service>(context, "shop_web"));
+    let view = context.store.view();
+    let service = stored::<Service>(context, "shop_web");
     let container = service.spec.as_ref().unwrap().container().unwrap();
     let secret = view.get::<Secret>(&container.secrets[0].secret_id).unwrap().spec.clone();
     let config = view.get::<Config>(&container.configs[0].config_id).unwrap().spec.clone();

@@ -8,27 +8,35 @@ use swarm_rpc::{AbandonVolumeRequest, AbandonVolumeResponse};
 use super::{lookup, operation};
 use crate::context::ControlContext;
 
+/// Retires the current copy of a volume. Fails if that copy is available, unless forced.
 pub async fn abandon(
     context: &ControlContext,
     request: AbandonVolumeRequest,
 ) -> Result<AbandonVolumeResponse, ApiError> {
     let now = context.clock.now_nanos();
-    let commit = context.update_object(&request.volume, |tx| {
-        let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
-        if !request.force && operation::copy_node(tx.view(), &volume).is_ok() {
-            return Err(ApiError::Conflict(format!(
-                "volume {} is available on node {}: use --force to discard its data",
-                volume.name(),
-                volume.hostname
-            )));
-        }
-        operation::ensure_idle(&mut volume, now)?;
-        volume.retire_current_copy(now);
-        (volume.generation, volume.size_bytes) = (volume.allocate_generation(), 0);
-        volume.set_condition(VolumeCondition::New);
-        let id = volume.id.clone();
-        tx.update(volume)?;
-        Ok(id)
-    });
-    Ok(AbandonVolumeResponse { volume: Some(commit.await?) })
+
+    let volume = context
+        .update_object(&request.volume, |tx| {
+            let mut volume = lookup::managed(context, tx.view(), &request.volume)?;
+            if !request.force && operation::copy_node(tx.view(), &volume).is_ok() {
+                return Err(ApiError::Conflict(format!(
+                    "volume {} is available on node {}: use --force to discard its data",
+                    volume.name(),
+                    volume.hostname
+                )));
+            }
+
+            operation::ensure_idle(&mut volume, now)?;
+            volume.retire_current_copy(now);
+            volume.generation = volume.allocate_generation();
+            volume.size_bytes = 0;
+            volume.set_condition(VolumeCondition::New);
+
+            let id = volume.id.clone();
+            tx.update(volume)?;
+            Ok(id)
+        })
+        .await?;
+
+    Ok(AbandonVolumeResponse { volume: Some(volume) })
 }

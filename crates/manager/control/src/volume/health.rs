@@ -22,53 +22,65 @@ pub struct Health {
 
 impl Health {
     fn new(succeeded_at: Option<Timestamp>, error: &str, due: Option<Timestamp>, now: i64) -> Self {
-        let delay = due.and_then(|due| u64::try_from(now.saturating_sub(to_nanos(&due))).ok());
-        let delay = delay.map(Duration::from_nanos).filter(|delay| *delay > GRACE_PERIOD);
         Self {
             succeeded_at,
-            error: Some(error.to_owned()).filter(|error| !error.is_empty()),
-            overdue_by: delay.map(|delay| Duration::from_secs(delay.as_secs() / 60 * 60)),
+            error: if error.is_empty() { None } else { Some(error.to_owned()) },
+            overdue_by: due.and_then(|due| overdue_by(&due, now)),
         }
     }
 
-    fn problems(self, noun: &str) -> impl Iterator<Item = String> {
-        let failed = self.error.map(|error| format!("the last {noun} failed: {error}"));
-        let overdue = self.overdue_by.map(duration::format);
-        failed.into_iter().chain(overdue.map(|delay| format!("the {noun} is overdue by {delay}")))
+    fn problems(self, noun: &str) -> Vec<String> {
+        let mut problems = Vec::new();
+        if let Some(error) = self.error {
+            problems.push(format!("the last {noun} failed: {error}"));
+        }
+        if let Some(delay) = self.overdue_by {
+            problems.push(format!("the {noun} is overdue by {}", duration::format(delay)));
+        }
+        problems
     }
+}
+
+/// Returns the time since `due`, rounded down to minutes, if it exceeds the grace period.
+fn overdue_by(due: &Timestamp, now: i64) -> Option<Duration> {
+    let delay_nanos = u64::try_from(now.saturating_sub(to_nanos(due))).ok()?;
+    let delay = Duration::from_nanos(delay_nanos);
+
+    (delay > GRACE_PERIOD).then(|| Duration::from_secs(delay.as_secs() / 60 * 60))
 }
 
 /// Returns the state of the volume's backups.
 pub fn of_backups(volume: &Volume, now: i64) -> Health {
-    volume.backup.as_ref().map_or_else(Health::default, |status| {
-        let succeeded_at = status.last.as_ref().and_then(|backup| backup.created_at);
-        Health::new(succeeded_at, &status.error, status.next_backup_at, now)
-    })
+    let Some(status) = &volume.backup else { return Health::default() };
+    let succeeded_at = status.last.as_ref().and_then(|backup| backup.created_at);
+    Health::new(succeeded_at, &status.error, status.next_backup_at, now)
 }
 
 /// Returns the state of the volume's verifications.
 pub fn of_verifications(volume: &Volume, now: i64) -> Health {
-    volume.backup.as_ref().map_or_else(Health::default, |status| {
-        Health::new(status.verified_at, &status.verify_error, status.next_verify_at, now)
-    })
+    let Some(status) = &volume.backup else { return Health::default() };
+    Health::new(status.verified_at, &status.verify_error, status.next_verify_at, now)
 }
 
 /// Returns why the last backup failed to delete old ones, if it did.
 pub fn retention_error(volume: &Volume) -> Option<String> {
-    let is_backup = |operation: &&VolumeOperation| {
+    let last_backup = volume.history.iter().rfind(|operation| {
         operation.kind() == VolumeOperationKind::Backup
             && operation.phase() == VolumePhase::Succeeded
-    };
-    // A backup succeeds even if the retention policy cannot be applied. The error remains in its progress.
-    let progress = volume.history.iter().rfind(is_backup).and_then(|op| op.progress.as_ref());
-    progress.map(|p| p.error.clone()).filter(|error| !error.is_empty())
+    })?;
+
+    // A backup succeeds even if the retention policy cannot be applied. The error remains in its
+    // progress.
+    let error = &last_backup.progress.as_ref()?.error;
+    if error.is_empty() { None } else { Some(error.clone()) }
 }
 
 /// Describes the problems of the volume's backups and verifications.
 pub fn backup_problems(volume: &Volume, now: i64) -> Vec<String> {
-    let verifications = of_verifications(volume, now).problems("verification");
-    let backups = of_backups(volume, now).problems("backup");
-    backups.chain(retention_error(volume)).chain(verifications).collect()
+    let mut problems = of_backups(volume, now).problems("backup");
+    problems.extend(retention_error(volume));
+    problems.extend(of_verifications(volume, now).problems("verification"));
+    problems
 }
 
 #[cfg(test)]

@@ -10,23 +10,32 @@ use super::users::VolumeUsers;
 use super::{health, lookup};
 use crate::context::ControlContext;
 
+/// Lists each managed volume once, and each other volume once per node that has it.
 pub async fn list(
     context: &ControlContext,
     request: ListVolumesRequest,
 ) -> Result<ListVolumesResponse, ApiError> {
-    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let view = context.view().await?;
+    let now = context.clock.now_nanos();
     let is_listed = |name: &str| request.name.is_empty() || request.name == name;
-    let managed = view.all::<Volume>().filter(|volume| is_listed(volume.name()));
-    let mut volumes: Vec<_> = managed.map(|volume| summarize_managed(&view, volume, now)).collect();
-    for node in view.all::<Node>() {
-        let copies = node.volumes.iter().filter(|copy| is_listed(&copy.name));
-        let unmanaged = copies.filter(|copy| !is_managed(&view, node, copy));
-        volumes.extend(unmanaged.map(|copy| summarize_local(node, copy)));
+
+    let mut volumes = Vec::new();
+    for volume in view.all::<Volume>().filter(|volume| is_listed(volume.name())) {
+        volumes.push(summarize_managed(&view, volume, now));
     }
+    for node in view.all::<Node>() {
+        for copy in &node.volumes {
+            if is_listed(&copy.name) && !is_managed(&view, node, copy) {
+                volumes.push(summarize_local(node, copy));
+            }
+        }
+    }
+
     let users = VolumeUsers::new(&view);
     for volume in &mut volumes {
         volume.services = users.of(&volume.name).iter().map(|s| s.name().to_owned()).collect();
     }
+
     volumes.sort_by(|a, b| (&a.name, &a.hostname).cmp(&(&b.name, &b.hostname)));
     Ok(ListVolumesResponse { volumes })
 }

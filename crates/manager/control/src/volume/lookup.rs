@@ -3,7 +3,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Annotations, LocalVolume, Node, Volume, name};
+use swarm_api::{Annotations, LocalVolume, Node, Service, Volume, name};
 use swarm_orchestrator::meets_constraints;
 use swarm_raft_store::View;
 use swarm_spec::volume::claim;
@@ -33,16 +33,11 @@ pub fn managed(context: &ControlContext, view: &View, reference: &str) -> Result
     if let Some(volume) = view.by_name::<Volume>(&name) {
         return Ok(volume.clone());
     }
-    match adoptable_copy(view, &name)? {
-        None => Err(not_found(&name)),
-        Some((node, _)) => Err(unmanaged(
-            &name,
-            &format!(
-                "it is a local volume on node {} that no stateful task has used",
-                node.hostname()
-            ),
-        )),
-    }
+
+    let Some((node, _)) = adoptable_copy(view, &name)? else { return Err(not_found(&name)) };
+    let host = node.hostname();
+    let reason = format!("it is a local volume on node {host} that no stateful task has used");
+    Err(unmanaged(&name, &reason))
 }
 
 /// Returns a managed volume, or a new object that adopts a plain volume. Fails if no node has the volume.
@@ -52,7 +47,8 @@ pub fn managed_or_adopted(
     reference: &str,
 ) -> Result<Volume, ApiError> {
     let volume = managed_or_new(context, view, reference)?;
-    if volume.meta.is_none() && volume.node_id.is_empty() {
+    let is_stored = volume.meta.is_some();
+    if !is_stored && volume.node_id.is_empty() {
         return Err(not_found(volume.name()));
     }
     Ok(volume)
@@ -68,12 +64,16 @@ pub fn managed_or_new(
     if let Some(volume) = view.by_name::<Volume>(&name) {
         return Ok(volume.clone());
     }
+
     let mut volume = Volume { id: context.nth_new_id(VOLUME_ID_INDEX), ..Volume::default() };
     volume.generation = volume.allocate_generation();
     if let Some((node, copy)) = adoptable_copy(view, &name)? {
-        (volume.node_id, volume.hostname) = (node.id.clone(), node.hostname().to_owned());
+        volume.node_id = node.id.clone();
+        volume.hostname = node.hostname().to_owned();
         volume.size_bytes = copy.size_bytes;
     }
+
+    // The labels, which hold the volume's policies, come from the first service that mounts it.
     let users = VolumeUsers::new(view).of(&name);
     let mount = users.iter().find_map(|service| claim::find_mount(service, &name));
     let labels = mount.map(|mount| mount.volume_labels.clone()).unwrap_or_default();
@@ -85,19 +85,26 @@ fn adoptable_copy<'v>(
     view: &'v View,
     name: &str,
 ) -> Result<Option<(&'v Node, &'v LocalVolume)>, ApiError> {
+    // If a service's tasks are not bound to the volume and can run on several nodes, each of these
+    // nodes may get a separate volume with this name.
     for service in VolumeUsers::new(view).of(name) {
-        let is_eligible =
-            |node: &&Node| service.task_spec().is_some_and(|s| meets_constraints(node, s));
-        let is_multi_node = view.all::<Node>().filter(is_eligible).nth(1).is_some();
-        if let Some(reason) = unbound_reason(view, service, name).filter(|_| is_multi_node) {
+        if may_run_on_several_nodes(view, service)
+            && let Some(reason) = unbound_reason(view, service, name)
+        {
             return Err(unmanaged(name, &reason));
         }
     }
-    let copies = view.all::<Node>().filter_map(|node| {
-        let is_plain = |copy: &&LocalVolume| copy.name == name && !is_tracked(view, copy);
-        Some((node, node.volumes.iter().find(is_plain)?))
-    });
-    let reason = match copies.collect::<Vec<_>>()[..] {
+
+    let mut copies = Vec::new();
+    for node in view.all::<Node>() {
+        if let Some(copy) =
+            node.volumes.iter().find(|copy| copy.name == name && !is_tracked(view, copy))
+        {
+            copies.push((node, copy));
+        }
+    }
+
+    let reason = match copies[..] {
         [] => return Ok(None),
         [(node, copy)] if !copy.external => return Ok(Some((node, copy))),
         [_] => "its data is on a device, a network filesystem or a plugin".to_owned(),
@@ -108,6 +115,11 @@ fn adoptable_copy<'v>(
         ),
     };
     Err(unmanaged(name, &reason))
+}
+
+fn may_run_on_several_nodes(view: &View, service: &Service) -> bool {
+    let Some(spec) = service.task_spec() else { return false };
+    view.all::<Node>().filter(|node| meets_constraints(node, spec)).nth(1).is_some()
 }
 
 /// Returns whether a node's volume is a copy of a managed volume, which may be outdated or pending deletion.

@@ -17,6 +17,7 @@ use crate::in_use::bound_tasks;
 /// Maximum number of volumes in one move. They change phases in one transaction.
 const MAX_GROUP_SIZE: usize = 64;
 
+/// Starts a move of the volume and of its [`companions`]. They share one operation ID.
 pub async fn start(
     context: &ControlContext,
     request: MoveVolumeRequest,
@@ -32,13 +33,17 @@ fn start_group(
     request: &MoveVolumeRequest,
     id: &str,
 ) -> Result<(), ApiError> {
-    let (view, now) = (tx.view().clone(), context.clock.now_nanos());
+    let view = tx.view().clone();
+    let now = context.clock.now_nanos();
+
     let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
-    let (name, node) = (volume.name().to_owned(), view.resolve::<Node>(&request.node)?);
+    let name = volume.name().to_owned();
+    let node = view.resolve::<Node>(&request.node)?;
     if volume.node_id == node.id {
         let message = format!("volume {name} is already on node {}", node.hostname());
         return Err(ApiError::Conflict(message));
     }
+
     let users = VolumeUsers::new(&view);
     let mut group = vec![volume];
     for other in companions(&view, &users, &name)? {
@@ -46,34 +51,43 @@ fn start_group(
             group.push(lookup::managed(context, &view, &other.id)?);
         }
     }
+
     let operation = VolumeOperation {
         bandwidth_limit: request.bandwidth_limit,
         ..operation::new(id, VolumeOperationKind::Move, &node.id, now)
     };
+
     for member in group {
-        let at_member = match member.name() {
-            member if member == name => String::new(),
-            member => format!("volume {member} must move together with volume {name}"),
+        // An error about a companion must explain why that volume is involved.
+        let error_prefix = if member.name() == name {
+            String::new()
+        } else {
+            format!("volume {} must move together with volume {name}", member.name())
         };
+
         let services = users.of(member.name());
-        check_source(&view, &member, &services)
-            .and_then(|()| check_destination(node, &services))
-            .and_then(|()| operation::start(tx, member, operation.clone(), now))
-            .map_err(|error| error.at(&at_member))?;
+        check_source(&view, &member, &services).map_err(|error| error.at(&error_prefix))?;
+        check_destination(node, &services).map_err(|error| error.at(&error_prefix))?;
+        operation::start(tx, member, operation.clone(), now)
+            .map_err(|error| error.at(&error_prefix))?;
     }
     Ok(())
 }
 
 /// Rejects a volume that is unavailable, or that would leave tasks behind on its node without their data.
 fn check_source(view: &View, volume: &Volume, services: &[&Service]) -> Result<(), ApiError> {
-    let (node, name) = (operation::copy_node(view, volume)?, volume.name());
-    let runs_here = |service: &&&Service| {
-        view.tasks_by_node(&node.id).any(|task| task.service_id == service.id && task.should_run())
-    };
-    match services.iter().filter(runs_here).find_map(|s| unbound_reason(view, s, name)) {
-        Some(reason) => Err(ApiError::Conflict(format!("volume {name} cannot move: {reason}"))),
-        None => Ok(()),
+    let node = operation::copy_node(view, volume)?;
+    let name = volume.name();
+
+    for service in services {
+        let runs_here = view
+            .tasks_by_node(&node.id)
+            .any(|task| task.service_id == service.id && task.should_run());
+        if runs_here && let Some(reason) = unbound_reason(view, service, name) {
+            return Err(ApiError::Conflict(format!("volume {name} cannot move: {reason}")));
+        }
     }
+    Ok(())
 }
 
 /// Rejects a node that cannot receive a volume or cannot run the volume's `services`.
@@ -94,14 +108,20 @@ pub fn check_destination(node: &Node, services: &[&Service]) -> Result<(), ApiEr
 
 /// Returns the reason that the node could not run a task of the service even if it had no other tasks.
 fn unmet_requirement(node: &Node, service: &Service) -> Option<String> {
-    let spec = service.task_spec().filter(|_| !service.is_global())?;
-    let total = node.description.as_ref().and_then(|d| d.resources.as_ref());
+    if service.is_global() {
+        return None;
+    }
+    let spec = service.task_spec()?;
+
+    let total = node.description.as_ref().and_then(|description| description.resources.as_ref());
+    let mut empty_node = total.map(NodeResources::new).unwrap_or_default();
     let task = Task { spec: Some(spec.clone().into()), ..Task::default() };
+
     let problem = if !should_have_task(node, spec) {
         "does not satisfy the placement constraints"
     } else if !matches_placement(node, spec) {
         "does not match the platforms"
-    } else if !total.map(NodeResources::new).unwrap_or_default().try_reserve(&task) {
+    } else if !empty_node.try_reserve(&task) {
         "has too few resources for the reservations"
     } else {
         return None;
@@ -116,13 +136,12 @@ pub fn companions<'v>(
     users: &VolumeUsers<'v>,
     name: &str,
 ) -> Result<Vec<&'v Volume>, ApiError> {
-    let (mut seen, mut pending) = (BTreeSet::from([name.to_owned()]), vec![name.to_owned()]);
+    let mut seen = BTreeSet::from([name.to_owned()]);
+    let mut pending = vec![name.to_owned()];
     let mut found = Vec::new();
+
     while let Some(next) = pending.pop() {
-        let slots = users.of(&next).into_iter().flat_map(|s| slot_claims(view, s, &next));
-        let tasks = view.by_name::<Volume>(&next).into_iter().flat_map(|v| bound_tasks(view, v));
-        let bound = tasks.flat_map(|task| &task.volumes).map(|binding| binding.name.clone());
-        for other in slots.flatten().map(|claim| claim.name).chain(bound) {
+        for other in used_together(view, users, &next) {
             if let Some(volume) = view.by_name::<Volume>(&other)
                 && seen.insert(other.clone())
             {
@@ -130,6 +149,7 @@ pub fn companions<'v>(
                 pending.push(other);
             }
         }
+
         if seen.len() > MAX_GROUP_SIZE {
             return Err(ApiError::Conflict(format!(
                 "volume {name} shares tasks with too many volumes: at most {MAX_GROUP_SIZE} can \
@@ -138,4 +158,23 @@ pub fn companions<'v>(
         }
     }
     Ok(found)
+}
+
+/// Returns the names of the volumes that share a slot or a running task with the volume `name`.
+/// The result may contain duplicates and `name` itself.
+fn used_together(view: &View, users: &VolumeUsers<'_>, name: &str) -> Vec<String> {
+    let mut names = Vec::new();
+
+    for service in users.of(name) {
+        for claims in slot_claims(view, service, name) {
+            names.extend(claims.into_iter().map(|claim| claim.name));
+        }
+    }
+
+    if let Some(volume) = view.by_name::<Volume>(name) {
+        for task in bound_tasks(view, volume) {
+            names.extend(task.volumes.iter().map(|binding| binding.name.clone()));
+        }
+    }
+    names
 }

@@ -41,19 +41,27 @@ pub fn start(
         operation.generation = volume.allocate_generation();
     }
     volume.operation = Some(operation);
-    Ok(if volume.meta.is_none() { tx.create(volume) } else { tx.update(volume) }?)
+
+    if volume.meta.is_none() {
+        tx.create(volume)?;
+    } else {
+        tx.update(volume)?;
+    }
+    Ok(())
 }
 
 /// Cancels an automatic verification and schedules it again. Fails if any other operation is in progress.
 pub fn ensure_idle(volume: &mut Volume, now: i64) -> Result<(), ApiError> {
     let Some(operation) = &volume.operation else { return Ok(()) };
     if !operation.automatic || operation.kind() != VolumeOperationKind::Verify {
-        let (name, noun) = (volume.name(), operation.kind().noun());
+        let name = volume.name();
+        let noun = operation.kind().noun();
         return Err(ApiError::Conflict(format!(
             "a {noun} of volume {name} is in progress: wait for it, or cancel it with 'swarmctl \
              volume cancel {name}'"
         )));
     }
+
     volume.end_operation(VolumePhase::Canceled, "postponed for another operation", now);
     volume.backup.get_or_insert_default().next_verify_at = Some(from_nanos(now));
     Ok(())
@@ -76,10 +84,18 @@ pub fn copy_node<'v>(view: &'v View, volume: &Volume) -> Result<&'v Node, ApiErr
 
 /// Returns the volumes of an operation, starting with `reference`, or `None` if no volume has the operation.
 pub fn find_response(view: &View, id: &str, reference: &str) -> Option<VolumeOperationResponse> {
-    let volumes = view.all::<Volume>().filter(|volume| volume.find_operation(id).is_some());
-    let mut volumes: Vec<Volume> = volumes.cloned().collect();
+    let mut volumes: Vec<Volume> = view
+        .all::<Volume>()
+        .filter(|volume| volume.find_operation(id).is_some())
+        .cloned()
+        .collect();
+    if volumes.is_empty() {
+        return None;
+    }
+
+    // `false` sorts first.
     volumes.sort_by_key(|volume| volume.id != reference && volume.name() != reference);
-    (!volumes.is_empty()).then(|| VolumeOperationResponse { volumes, operation_id: id.to_owned() })
+    Some(VolumeOperationResponse { volumes, operation_id: id.to_owned() })
 }
 
 /// Returns the response for an operation that this request, or an earlier attempt of it, has committed.
@@ -88,8 +104,8 @@ pub fn respond(
     id: &str,
     reference: &str,
 ) -> Result<VolumeOperationResponse, ApiError> {
-    let removed = || ApiError::NotFound(format!("volume {reference} was removed concurrently"));
-    find_response(&context.store.view(), id, reference).ok_or_else(removed)
+    find_response(&context.store.view(), id, reference)
+        .ok_or_else(|| ApiError::NotFound(format!("volume {reference} was removed concurrently")))
 }
 
 /// Cancels the operation of a volume and of the volumes that move with it.
@@ -97,22 +113,31 @@ pub(crate) async fn cancel(
     context: &ControlContext,
     request: CancelVolumeOperationRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
-    let (reference, now) = (&request.volume, context.clock.now_nanos());
-    let commit = context.write_idempotent(|tx| {
-        let view = tx.view().clone();
-        let volume = lookup::managed(context, &view, reference)?;
-        let idle =
-            || ApiError::Conflict(format!("volume {} has no operation in progress", volume.name()));
-        let id = &volume.operation.as_ref().ok_or_else(idle)?.id;
-        let is_member = |v: &&Volume| v.operation.as_ref().is_some_and(|op| op.id == *id);
-        for member in view.all::<Volume>().filter(is_member) {
-            let mut member = lookup::managed(context, &view, &member.id)?;
-            member.end_operation(VolumePhase::Canceled, "canceled by a user", now);
-            tx.update(member)?;
-        }
-        Ok(id.clone())
-    });
-    let id = match commit.await? {
+    let reference = &request.volume;
+    let now = context.clock.now_nanos();
+
+    let canceled_id = context
+        .write_idempotent(|tx| {
+            let view = tx.view().clone();
+            let volume = lookup::managed(context, &view, reference)?;
+            let Some(operation) = &volume.operation else {
+                let message = format!("volume {} has no operation in progress", volume.name());
+                return Err(ApiError::Conflict(message));
+            };
+
+            for member in view.all::<Volume>() {
+                if member.operation.as_ref().is_some_and(|other| other.id == operation.id) {
+                    // The lookup checks that the caller may access this volume too.
+                    let mut member = lookup::managed(context, &view, &member.id)?;
+                    member.end_operation(VolumePhase::Canceled, "canceled by a user", now);
+                    tx.update(member)?;
+                }
+            }
+            Ok(operation.id.clone())
+        })
+        .await?;
+
+    let id = match canceled_id {
         Some(id) => id,
         // An earlier attempt of this request has canceled the operation.
         None => {

@@ -30,6 +30,7 @@ const VOLUME_BLOCKS_DRAIN: Kind = Kind::new(
     "A task keeps using a volume on a draining node.",
 );
 
+/// Reports volumes that are unavailable, have failed to move, or keep a node from draining.
 pub struct VolumePlacement;
 
 impl Check<View> for VolumePlacement {

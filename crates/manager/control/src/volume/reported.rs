@@ -23,13 +23,20 @@ pub fn sanitize_error(error: &str) -> String {
 pub fn sanitize_backup(backup: &Backup, latest: i64) -> Option<Backup> {
     let is_valid = (1..=BACKUP_ID_LEN).contains(&backup.id.len())
         && backup.id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let hostname = Some(&backup.hostname).filter(|name| name::validate_node_hostname(name).is_ok());
-    is_valid.then(|| Backup {
+    if !is_valid {
+        return None;
+    }
+
+    let hostname = match name::validate_node_hostname(&backup.hostname) {
+        Ok(_) => backup.hostname.clone(),
+        Err(_) => String::new(),
+    };
+    Some(Backup {
         id: backup.id.clone(),
         created_at: backup.created_at.map(|time| from_nanos(to_nanos(&time).min(latest).max(0))),
         size_bytes: backup.size_bytes.min(MAX_SIZE_BYTES),
         added_bytes: backup.added_bytes.min(MAX_SIZE_BYTES),
         consistency: backup.consistency().into(),
-        hostname: hostname.cloned().unwrap_or_default(),
+        hostname,
     })
 }

@@ -34,9 +34,12 @@ impl<'v> VolumeUsers<'v> {
     /// Returns the services that can use the volume `name`, sorted by name.
     pub fn of(&self, name: &str) -> Vec<&'v Service> {
         let mut services = self.by_name.get(name).cloned().unwrap_or_default();
-        let candidates = self.templates.iter().filter(|(prefix, _)| name.starts_with(prefix));
-        let candidates = candidates.map(|(_, service)| *service);
-        services.extend(candidates.filter(|service| claim::find_mount(service, name).is_some()));
+        for &(prefix, service) in &self.templates {
+            if name.starts_with(prefix) && claim::find_mount(service, name).is_some() {
+                services.push(service);
+            }
+        }
+
         services.sort_by_key(|service| service.spec_name());
         services.dedup_by(|a, b| a.id == b.id);
         services
@@ -46,25 +49,51 @@ impl<'v> VolumeUsers<'v> {
 /// Returns the claims of each slot of `service` that claims the volume `name`.
 pub fn slot_claims<'s>(view: &View, service: &'s Service, name: &str) -> Vec<Vec<Claim<'s>>> {
     let Some(spec) = service.task_spec() else { return Vec::new() };
+
+    // Without templates, all slots claim the same volumes, so the first one represents them.
     let mut slots = BTreeSet::from([1]);
-    if claim::named_mounts(spec).any(|mount| literal_prefix(&mount.source).1) {
+    let has_template = claim::named_mounts(spec).any(|mount| {
+        let (_, is_template) = literal_prefix(&mount.source);
+        is_template
+    });
+    if has_template {
         // The slot of a volume may have no task, so the numbers in the name are candidates too.
-        let numbers = name.split(|c: char| !c.is_ascii_digit());
-        let suffixes = numbers.flat_map(|digits| (0..digits.len()).map(move |at| &digits[at..]));
-        slots.extend(suffixes.filter_map(|digits| digits.parse::<u64>().ok()));
-        let volume = view.by_name::<Volume>(name).into_iter();
-        let tasks = volume.flat_map(|volume| bound_tasks(view, volume));
-        slots.extend(tasks.filter(|task| task.service_id == service.id).map(|task| task.slot));
+        slots.extend(numbers_in(name));
+        if let Some(volume) = view.by_name::<Volume>(name) {
+            let tasks = bound_tasks(view, volume).filter(|task| task.service_id == service.id);
+            slots.extend(tasks.map(|task| task.slot));
+        }
     }
-    let all = slots.into_iter().map(|slot| claim::claims(service, spec, slot));
-    all.filter(|claims| claims.iter().any(|claim| claim.name == name)).collect()
+
+    slots
+        .into_iter()
+        .map(|slot| claim::claims(service, spec, slot))
+        .filter(|claims| claims.iter().any(|claim| claim.name == name))
+        .collect()
+}
+
+/// Returns every suffix of each run of digits in `name`. For example, `data12` is slot 12 of
+/// `data{{.Task.Slot}}`, but slot 2 of `data1{{.Task.Slot}}`.
+fn numbers_in(name: &str) -> Vec<u64> {
+    let mut numbers = Vec::new();
+    for digits in name.split(|c: char| !c.is_ascii_digit()) {
+        for start in 0..digits.len() {
+            numbers.extend(digits[start..].parse::<u64>().ok());
+        }
+    }
+    numbers
 }
 
 /// Returns why the tasks of `service` mount the volume `name` without being bound to it, or `None` if they are bound.
 pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<String> {
     let mut claims = slot_claims(view, service, name).into_iter().flatten();
     let is_bound = claims.any(|claim| claim.name == name && claim.is_exclusive);
-    let mount = claim::find_mount(service, name).filter(|_| !is_bound)?;
+    if is_bound {
+        return None;
+    }
+
+    // Binding does not depend on write access, so `read_only` cannot be the reason.
+    let mount = claim::find_mount(service, name)?;
     Some(unmanaged_reason(service, &Mount { read_only: false, ..mount.clone() }))
 }
 

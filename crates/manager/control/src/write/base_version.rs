@@ -35,11 +35,14 @@ impl ControlContext {
         version: Option<Version>,
     ) {
         let Some(version) = version else { return };
+
         let stored = view.get::<T>(object.id());
         if stored.is_some_and(|stored| is_spec_unchanged_since(&self.store, stored, version.index))
         {
             return;
         }
+
+        // The store rejects the write if this version is outdated.
         if let Some(meta) = object.meta_mut().as_mut() {
             meta.version = Some(version);
         }
@@ -51,19 +54,25 @@ fn is_spec_unchanged_since<T: Updatable>(store: &Store, stored: &T, base_version
     if base_version == stored.version() {
         return true;
     }
+
     // `stored` may include pending writes that are not committed yet, so also compare it with the committed object.
     let committed = store.view();
-    let committed =
-        committed.get::<T>(stored.id()).filter(|existing| existing.has_same_spec(stored));
-    let Some(committed) = committed else { return false };
+    let Some(committed) = committed.get::<T>(stored.id()) else { return false };
+    if !committed.has_same_spec(stored) {
+        return false;
+    }
     if base_version == committed.version() {
         return true;
     }
+
+    // Replay the commits since the client's read, up to the one that last wrote the object.
     let Ok(mut commits) = store.subscribe_after(base_version) else { return false };
     while let Ok(Some(commit)) = commits.try_next() {
         for change in &commit.changes {
-            let new = change.object::<T>().filter(|new| new.id() == stored.id());
-            let Some(new) = new else { continue };
+            let Some(new) = change.object::<T>() else { continue };
+            if new.id() != stored.id() {
+                continue;
+            }
             // An object created after the base version cannot have been read by the client.
             if !change.old::<T>().is_some_and(|old| old.has_same_spec(new)) {
                 return false;

@@ -18,6 +18,7 @@ impl ControlContext {
         let mut services = tx.changes::<Service>();
         let adds_replicas =
             services.any(|(before, after)| after.map(replicas) > before.map(replicas));
+
         if adds_replicas || tx.grows_store(GROWTH_ALLOWANCE) {
             self.check_disk_space(tx.view())
         } else {
@@ -27,10 +28,14 @@ impl ControlContext {
 
     fn check_disk_space(&self, view: &View) -> Result<(), ApiError> {
         let Err(shortage) = self.managers.check_disk_space() else { return Ok(()) };
+
         let leader = self.managers.members().into_iter().find(|m| m.is_leader);
         let node = leader.and_then(|m| view.get::<Node>(&m.member.node_id));
-        let location =
-            node.map_or("the leader".into(), |node| format!("manager {}", node.hostname()));
+        let location = match node {
+            Some(node) => format!("manager {}", node.hostname()),
+            None => "the leader".to_owned(),
+        };
+
         let message =
             format!("{}; existing objects can still be removed", shortage.with_location(&location));
         Err(ApiError::InsufficientSpace(message))

@@ -21,14 +21,17 @@ fn check_kind<T: Stored, S: Message>(
     tx: &Transaction,
     spec: fn(&T) -> Option<&S>,
 ) -> Result<(), ApiError> {
-    let size = |object: Option<&T>| object.and_then(spec).map_or(0, Message::encoded_len);
     for (before, after) in tx.changes::<T>() {
-        let bytes = size(after);
-        if bytes > MAX_OBJECT_BYTES && bytes > size(before) {
-            let (noun, name) = (T::NOUN, after.map_or("", T::name));
+        let Some(after) = after else { continue };
+        let bytes = spec(after).map_or(0, Message::encoded_len);
+        let bytes_before = before.and_then(spec).map_or(0, Message::encoded_len);
+
+        if bytes > MAX_OBJECT_BYTES && bytes > bytes_before {
             return Err(ApiError::Invalid(format!(
-                "{noun} {name}: spec is {bytes} bytes including labels, which exceeds the limit \
-                 of {MAX_OBJECT_BYTES}"
+                "{} {}: spec is {bytes} bytes including labels, which exceeds the limit of \
+                 {MAX_OBJECT_BYTES}",
+                T::NOUN,
+                after.name()
             )));
         }
     }

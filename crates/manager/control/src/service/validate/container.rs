@@ -22,7 +22,9 @@ pub fn check(container: &ContainerSpec) -> Result<(), ApiError> {
     check_file_targets(container)?;
     check_hook_counts(container)?;
     check_healthcheck(container.healthcheck.as_ref())?;
-    container.privileges.iter().try_for_each(Privileges::check).map_err(invalid)?;
+    if let Some(privileges) = &container.privileges {
+        privileges.check().map_err(invalid)?;
+    }
     check_devices(container)
 }
 
@@ -55,14 +57,13 @@ fn check_mounts(mounts: &[Mount]) -> Result<(), ApiError> {
 
 fn check_mount_options(mount: &Mount) -> Result<(), ApiError> {
     mount::check_options(mount).map_err(invalid)?;
-    let describe = |error| format!("volume {}: {error}", mount.source);
     mount::check_volume_options(&mount.volume_driver, &mount.volume_driver_opts)
-        .map_err(|e| ApiError::Invalid(describe(e)))?;
-    mount
-        .tmpfs_options
-        .iter()
-        .try_for_each(|option| mount::check_tmpfs_option(option))
-        .map_err(invalid)
+        .map_err(|error| invalid(format!("volume {}: {error}", mount.source)))?;
+
+    for option in &mount.tmpfs_options {
+        mount::check_tmpfs_option(option).map_err(invalid)?;
+    }
+    Ok(())
 }
 
 fn check_sharing_label(mount: &Mount) -> Result<(), ApiError> {
@@ -90,12 +91,14 @@ fn check_propagation(mount: &Mount) -> Result<(), ApiError> {
 /// Rejects secrets or configs with duplicate target paths, and invalid variable targets.
 fn check_file_targets(container: &ContainerSpec) -> Result<(), ApiError> {
     swarm_api::env_secret::check_targets(container).map_err(|error| invalid(error.to_string()))?;
+
     let mut paths = BTreeSet::new();
     for file in file_target::files(container) {
-        let (kind, name, path) = (file.kind, file.name, file.path());
+        let path = file.path();
         if !paths.insert(path.clone()) {
             return Err(invalid(format!(
-                "duplicate {kind} target for {name} not allowed: conflicting target {path}"
+                "duplicate {} target for {} not allowed: conflicting target {path}",
+                file.kind, file.name
             )));
         }
     }
@@ -110,6 +113,7 @@ fn check_healthcheck(health: Option<&HealthConfig>) -> Result<(), ApiError> {
         (&health.start_period, "start period"),
         (&health.start_interval, "start interval"),
     ];
+
     for (period, field) in periods {
         check_duration(period.as_ref(), &format!("healthcheck {field}"))?;
         let period = period.as_ref().map(to_std);

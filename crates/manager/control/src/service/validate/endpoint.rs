@@ -17,6 +17,7 @@ const MAX_ADDRESSES_PER_PORT: usize = 64;
 
 pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
     let Some(endpoint) = endpoint else { return Ok(()) };
+
     let mut published = ports::PublishedPorts::default();
     let mut tcp_targets = HashMap::new();
     for port in &endpoint.ports {
@@ -34,13 +35,16 @@ pub fn check(endpoint: Option<&EndpointSpec>) -> Result<(), ApiError> {
                 port.published
             )));
         }
+
         published.insert(port);
         if port.protocol() == Protocol::Tcp {
             *tcp_targets.entry(port.target).or_default() += 1;
         }
     }
-    let mut proxied = endpoint.ports.iter().filter(|port| port.proxy);
-    proxied.try_for_each(|port| check_proxy_protocol(port, &tcp_targets))?;
+
+    for port in endpoint.ports.iter().filter(|port| port.proxy) {
+        check_proxy_protocol(port, &tcp_targets)?;
+    }
     check_load_balancing(endpoint)
 }
 
@@ -50,23 +54,19 @@ fn check_proxy_protocol(
     port: &PortConfig,
     tcp_targets: &HashMap<u32, usize>,
 ) -> Result<(), ApiError> {
-    let reject = |reason: &str| {
-        let message = format!("EndpointSpec: port {} with proxy=v2 {reason}", port.target);
-        Err(ApiError::Invalid(message))
+    let requirement = if port.protocol() != Protocol::Tcp {
+        "must be tcp: the PROXY protocol is connection-oriented"
+    } else if port.mode() != PublishMode::Ingress {
+        "must be published with mode ingress or local, not host"
+    } else if port.published == 0 {
+        "must have a published port, which the PROXY header includes"
+    } else if tcp_targets.get(&port.target) != Some(&1) {
+        "must be the only one with this target port"
+    } else {
+        return Ok(());
     };
-    if port.protocol() != Protocol::Tcp {
-        return reject("must be tcp: the PROXY protocol is connection-oriented");
-    }
-    if port.mode() != PublishMode::Ingress {
-        return reject("must be published with mode ingress or local, not host");
-    }
-    if port.published == 0 {
-        return reject("must have a published port, which the PROXY header includes");
-    }
-    match tcp_targets.get(&port.target) {
-        Some(1) => Ok(()),
-        _ => reject("must be the only one with this target port"),
-    }
+
+    Err(invalid(format!("EndpointSpec: port {} with proxy=v2 {requirement}", port.target)))
 }
 
 fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError> {
@@ -76,6 +76,7 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
             port.published, port.target
         )));
     }
+
     let ingress = port.mode() == PublishMode::Ingress;
     if ingress && endpoint.mode() == EndpointMode::Dnsrr {
         let message =
@@ -93,6 +94,7 @@ fn check_port(endpoint: &EndpointSpec, port: &PortConfig) -> Result<(), ApiError
             port.target
         )));
     }
+
     match port.host_ip.parse::<IpAddr>() {
         Ok(IpAddr::V4(_)) => Ok(()),
         Ok(IpAddr::V6(address)) => Err(ApiError::Unsupported(format!(
@@ -111,6 +113,7 @@ fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
     if LbPolicy::try_from(endpoint.lb_policy).is_err() {
         return Err(invalid("EndpointSpec: unknown load-balancing policy"));
     }
+
     let is_customized =
         endpoint.lb_policy() != LbPolicy::RoundRobin || endpoint.idle_timeout.is_some();
     if is_customized && endpoint.mode() == EndpointMode::Dnsrr {
@@ -119,6 +122,7 @@ fn check_load_balancing(endpoint: &EndpointSpec) -> Result<(), ApiError> {
              mode: clients connect directly to tasks",
         ));
     }
+
     match &endpoint.idle_timeout {
         Some(idle) if !(1..=MAX_IDLE_TIMEOUT_SECS).contains(&idle.seconds) || idle.nanos != 0 => {
             Err(ApiError::Invalid(format!(

@@ -16,6 +16,7 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
             "Jobs may not have an update config: rolling updates are not supported for jobs",
         ));
     }
+
     let Some(schedule) = &spec.schedule else { return Ok(()) };
     if !spec.is_job() {
         return Err(invalid("a schedule requires mode replicated-job or global-job"));

@@ -22,6 +22,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
         let message = format!("{count} {field} exceed the limit of {MAX_ENTRIES_PER_LIST}{hint}");
         return Err(ApiError::Invalid(message));
     }
+
     match spec.encoded_len() {
         0..=MAX_OBJECT_BYTES => Ok(()),
         bytes => Err(ApiError::Invalid(format!(
@@ -57,11 +58,13 @@ fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
     lists.push(("networks", task.networks.len()));
     let aliases = task.networks.iter().map(|network| network.aliases.len());
     lists.push(("network aliases", aliases.sum()));
+
     if let Some(placement) = &task.placement {
         lists.push(("placement constraints", placement.constraints.len()));
         lists.push(("placement preferences", placement.preferences.len()));
         lists.push(("platforms", placement.platforms.len()));
     }
+
     if let Some(container) = &task.container {
         lists.extend([
             ("mounts", container.mounts.len()),
@@ -73,6 +76,7 @@ fn list_lengths(spec: &ServiceSpec) -> Vec<(&'static str, usize)> {
             ("capabilities", container.cap_add.len() + container.cap_drop.len()),
             ("devices", container.host_access.as_ref().map_or(0, |access| access.devices.len())),
         ]);
+
         if let Some(access) = &container.host_access {
             let gpus = access.gpus.iter().map(|request| request.device_ids.len().max(1));
             lists.push(("GPU requests", gpus.sum()));

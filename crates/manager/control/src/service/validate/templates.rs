@@ -18,24 +18,35 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
             "the hostname is longer than {MAX_HOSTNAME_TEMPLATE_BYTES} bytes"
         )));
     }
+
     let context = Context::sample(spec.annotations.clone().unwrap_or_default().labels);
     let expander = Expander::new(&context);
+
     for (name, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
-        let failed = |error| invalid(format!("expanding env failed: variable {name}: {error}"));
-        expander.expand_value(value).map_err(failed)?;
+        expander
+            .expand_value(value)
+            .map_err(|error| invalid(format!("expanding env failed: variable {name}: {error}")))?;
     }
-    let failed = |error| invalid(format!("expanding mounts failed: {error}"));
+
     let mut targets = BTreeSet::new();
     for mount in &container.mounts {
-        expander.expand_name(&mount.source).map_err(failed)?;
+        expander.expand_name(&mount.source).map_err(mount_error)?;
         for value in mount.volume_labels.values().chain(mount.volume_driver_opts.values()) {
-            expander.expand_value(value).map_err(failed)?;
+            expander.expand_value(value).map_err(mount_error)?;
         }
-        let target = expander.expand_value(&mount.target).map_err(failed)?;
+
+        let target = expander.expand_value(&mount.target).map_err(mount_error)?;
         if !targets.insert(target.trim_end_matches('/').to_owned()) {
             return Err(invalid(format!("ContainerSpec: duplicate mount point: {}", mount.target)));
         }
     }
-    let hostname = expander.expand_name(&container.hostname);
-    hostname.map(drop).map_err(|error| invalid(format!("expanding hostname failed: {error}")))
+
+    expander
+        .expand_name(&container.hostname)
+        .map_err(|error| invalid(format!("expanding hostname failed: {error}")))?;
+    Ok(())
+}
+
+fn mount_error(error: impl std::fmt::Display) -> ApiError {
+    invalid(format!("expanding mounts failed: {error}"))
 }

@@ -14,32 +14,44 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     let mounts = spec.container().into_iter().flat_map(|container| &container.mounts);
     let mut with_backups = Vec::new();
     for mount in mounts {
-        let at_mount = |error: ApiError| error.at(&describe(mount));
-        policy::node_loss(&mount.volume_labels).map_err(invalid).map_err(at_mount)?;
-        if let Some(policy) =
-            policy::backup(&mount.volume_labels).map_err(invalid).map_err(at_mount)?
-        {
-            check_schedules(&policy).map_err(at_mount)?;
+        let policy = check_labels(mount).map_err(|error| error.at(&describe(mount)))?;
+        if policy.is_some() {
             with_backups.push(mount);
         }
     }
+
     if with_backups.is_empty() { Ok(()) } else { check_stateful(spec, &with_backups) }
 }
 
+/// Validates the policy labels of a mount, and returns its backup policy.
+fn check_labels(mount: &Mount) -> Result<Option<BackupPolicy>, ApiError> {
+    policy::node_loss(&mount.volume_labels).map_err(invalid)?;
+
+    let backup = policy::backup(&mount.volume_labels).map_err(invalid)?;
+    if let Some(backup) = &backup {
+        check_schedules(backup)?;
+    }
+    Ok(backup)
+}
+
 fn check_schedules(policy: &BackupPolicy) -> Result<(), ApiError> {
-    let mut schedules = policy.schedule.iter().chain(&policy.verify_schedule).peekable();
-    if schedules.peek().is_none() && !policy.timezone.is_empty() {
+    let has_schedule = policy.schedule.is_some() || policy.verify_schedule.is_some();
+    if !has_schedule && !policy.timezone.is_empty() {
         return Err(invalid(format!(
             "a time zone requires a schedule: set {}",
             policy::SCHEDULE_LABEL
         )));
     }
-    schedules.try_for_each(|cron| {
-        let (cron, timezone) = (cron.clone(), policy.timezone.clone());
-        CronSchedule::parse(&Schedule { cron, timezone, ..Schedule::default() })
-            .map(drop)
-            .map_err(invalid)
-    })
+
+    for cron in policy.schedule.iter().chain(&policy.verify_schedule) {
+        let schedule = Schedule {
+            cron: cron.clone(),
+            timezone: policy.timezone.clone(),
+            ..Schedule::default()
+        };
+        CronSchedule::parse(&schedule).map_err(invalid)?;
+    }
+    Ok(())
 }
 
 /// Rejects backups of a volume that would not be managed.
@@ -47,6 +59,7 @@ fn check_stateful(spec: &ServiceSpec, mounts: &[&Mount]) -> Result<(), ApiError>
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
     let claims = spec.task.iter().flat_map(|task| claim::claims(&service, task, 1));
     let stateful: Vec<&Mount> = claims.filter(|c| c.is_stateful()).map(|c| c.mount).collect();
+
     match mounts.iter().find(|mount| !stateful.contains(mount)) {
         None => Ok(()),
         Some(mount) => Err(invalid(format!(
