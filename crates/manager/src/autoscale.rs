@@ -27,10 +27,17 @@ use self::target::{Load, Recommendation};
 /// Interval between load evaluations.
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Autoscaler state: timestamped replica recommendations by service ID.
+/// Autoscaler state: the recent recommendations by service ID, oldest first.
 #[derive(Default)]
 struct Scaler {
-    recommendations: BTreeMap<String, Vec<(i64, u64)>>,
+    recommendations: BTreeMap<String, Vec<Sample>>,
+}
+
+/// The replica count that one evaluation recommended.
+struct Sample {
+    /// Nanoseconds since the Unix epoch.
+    time: i64,
+    replicas: u64,
 }
 
 impl Scaler {
@@ -42,44 +49,64 @@ impl Scaler {
         load: &Load,
         now: i64,
     ) -> Option<ScaleEvent> {
-        let (rule, from) = (service.autoscale()?, service.replicas()?);
+        let rule = service.autoscale()?;
+        let from = service.replicas()?;
+
         // A service that has lost its routes cannot be woken, so it is scaled up below.
         if service.is_sleeping() && service.is_routed() {
             self.recommendations.remove(&service.id);
             return None;
         }
-        let scale_to = |to, reason| {
-            let timestamp = Some(from_nanos(now));
-            (to != from).then(|| ScaleEvent { timestamp, from, to, reason, node_ids: Vec::new() })
-        };
-        let (min, max) = (rule.min.max(1), rule.max);
+
+        let min = rule.min.max(1);
+        let max = rule.max;
         if !(min..=max).contains(&from) {
             let reason = format!("replica count must be between {min} and {max}");
-            return scale_to(from.min(max).max(min), reason);
+            return scale_event(from, from.min(max).max(min), reason, now);
         }
+
         let running: Vec<&Task> = sleep::running_tasks(view, service).collect();
         let Recommendation { replicas: desired, reason } =
             target::recommend(service, rule, &running, load)?;
+
+        // Keep one sample from before the window to show that the history covers the entire window.
         let cooldown = to_std_or(rule.cooldown.as_ref(), AUTOSCALE_COOLDOWN);
         let window_start = now.saturating_sub(nanos(cooldown));
         let history = self.recommendations.entry(service.id.clone()).or_default();
-        // Keep one sample from before the window to show that the history covers the entire window.
-        let last_before_window = history.iter().rposition(|(time, _)| *time <= window_start);
+        let last_before_window = history.iter().rposition(|sample| sample.time <= window_start);
+        let covers_window = last_before_window.is_some();
         history.drain(..last_before_window.unwrap_or(0));
-        history.push((now, desired));
-        // Waking starts no cooldown, because the first task may be far too few.
-        let last_event = service.scale_events.last().filter(|event| event.from > 0);
-        let last_scaled = last_event.and_then(|e| e.timestamp.as_ref()).map_or(i64::MIN, to_nanos);
-        let max_recommended = history.iter().map(|(_, desired)| *desired).max().unwrap_or(desired);
-        if last_scaled > window_start {
+        history.push(Sample { time: now, replicas: desired });
+
+        if has_scaled_since(service, window_start) {
             return None;
         }
         if desired > from {
-            return scale_to(desired.min(max), reason);
+            return scale_event(from, desired.min(max), reason, now);
         }
-        // Scale down only if the load has been low for an entire cooldown period.
-        last_before_window.and_then(|_| scale_to(max_recommended.clamp(min, from), reason))
+
+        // Scale down only as far as the load has been low for an entire cooldown period.
+        if !covers_window {
+            return None;
+        }
+        let peak = history.iter().map(|sample| sample.replicas).max().unwrap_or(desired);
+        scale_event(from, peak.clamp(min, from), reason, now)
     }
+}
+
+/// Returns whether the service's last scale event is after `time`. Waking does not count, because
+/// the first task may be far too few.
+fn has_scaled_since(service: &Service, time: i64) -> bool {
+    let Some(event) = service.scale_events.last() else { return false };
+    event.from > 0 && event.timestamp.as_ref().is_some_and(|scaled_at| to_nanos(scaled_at) > time)
+}
+
+/// Returns the event for a change of the replica count, or `None` if it stays the same.
+fn scale_event(from: u64, to: u64, reason: String, now: i64) -> Option<ScaleEvent> {
+    if to == from {
+        return None;
+    }
+    Some(ScaleEvent { timestamp: Some(from_nanos(now)), from, to, reason, node_ids: Vec::new() })
 }
 
 /// Evaluates the load periodically.

@@ -18,7 +18,7 @@ use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use swarm_identity::cluster_keys::KeyStore;
 use swarm_raft_store::{
-    Commit, DataKeys, Lagged, Member, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
+    Commit, DataKeys, Lagged, RemovalImpact, Replica, ReplicaConfig, Store, StoreError,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -28,7 +28,7 @@ use tonic::service::Routes;
 use crate::feature::{Environment, FeatureList, Features};
 use crate::leader::bootstrap::ClusterSeed;
 use crate::leader::state::LeaderState;
-use crate::leader::term::{TermControllers, TermRunner};
+use crate::leader::term::{LeadershipError, TermControllers, TermRunner};
 use crate::problems::ProblemList;
 use crate::raft::discovery::{AnnounceResult, AnnounceTarget, Announcer};
 use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
@@ -109,6 +109,18 @@ pub enum ManagerError {
     },
 }
 
+/// A failure after which the node must shut down.
+#[derive(Debug, thiserror::Error)]
+enum FatalError {
+    #[error(transparent)]
+    Leadership(LeadershipError),
+    #[error(transparent)]
+    Join(StoreError),
+    /// The replica has stopped, and published this reason.
+    #[error("{reason}")]
+    Replica { reason: String },
+}
+
 /// Handle to a running manager. Clones share the same state.
 #[derive(Clone)]
 pub struct Manager(Arc<ManagerInner>);
@@ -140,6 +152,8 @@ impl Manager {
     /// reach this manager's listener.
     pub async fn start(config: ManagerConfig, mode: Mode) -> Result<Self, ManagerError> {
         let identity = config.credentials.identity();
+
+        // Each user gets a separate pool, so that Raft does not queue behind forwarded requests.
         let new_peers =
             || PeerChannels::new(config.credentials.clone(), config.address_book.clone());
         let peer_failures = PeerFailures::default();
@@ -151,15 +165,18 @@ impl Manager {
             config.data_keys,
         );
         let replica = storage::open_store(replica_config, Arc::new(transport), &mode).await?;
+
         let leader_state = watch::Sender::new(LeaderState::Unknown);
         let needs_join = matches!(mode, Mode::Join { .. } | Mode::Restart { .. });
         let join_status =
             watch::Sender::new(needs_join.then(|| "no manager has been contacted yet".to_owned()));
         let fatal_error = watch::Sender::new(None);
+
         let (seed, manager_addrs) = match mode {
             Mode::Bootstrap(seed) => (Some(*seed), Vec::new()),
             Mode::Join { manager_addrs } | Mode::Restart { manager_addrs } => (None, manager_addrs),
         };
+
         let cancel = CancellationToken::new();
         let audit_recorder = Recorder::new(identity.node_id.clone());
 
@@ -185,6 +202,7 @@ impl Manager {
             checks: features.core().problem_checks.clone(),
             leader_state: leader_state.subscribe(),
         };
+
         let manager = Self(Arc::new(ManagerInner {
             replica: replica.clone(),
             clock: config.clock.clone(),
@@ -212,6 +230,7 @@ impl Manager {
             controller_statuses: Statuses::default(),
             task_tracker: TaskTracker::new(),
         }));
+
         manager.spawn_replica_monitor();
         manager.spawn_controllers(config.storage, new_peers());
         manager.spawn_term_runner(seed, leader_state, manager.term_controllers());
@@ -254,7 +273,9 @@ impl Manager {
             statuses: self.0.controller_statuses.clone(),
             cancel: self.0.cancel.child_token(),
         };
-        self.spawn_supervised("leader", term_runner.run());
+        self.spawn_supervised("leader", async {
+            term_runner.run().await.map_err(FatalError::Leadership)
+        });
     }
 
     /// Joins the Raft group in the background if this replica is not a member yet.
@@ -266,44 +287,48 @@ impl Manager {
             local_node_id: self.0.credentials.identity().node_id.clone(),
             join_status,
         };
-        self.spawn_supervised("raft join", self.until_cancelled(joiner.run()));
+
+        let cancel = self.0.cancel.clone();
+        self.spawn_supervised("raft join", async move {
+            match cancel.run_until_cancelled(joiner.run()).await {
+                Some(result) => result.map_err(FatalError::Join),
+                None => Ok(()),
+            }
+        });
     }
 
     /// Spawns an actor that turns a fatal replica error into a fatal manager error.
     fn spawn_replica_monitor(&self) {
-        let (mut fatal, cancel) = (self.0.replica.watch_fatal_error(), self.0.cancel.clone());
+        let mut fatal = self.0.replica.watch_fatal_error();
+        let cancel = self.0.cancel.clone();
+
         self.spawn_supervised("replica", async move {
             match cancel.run_until_cancelled(fatal.wait_for(Option::is_some)).await {
-                Some(Ok(reason)) => Err(reason.clone().unwrap_or_default()),
+                Some(Ok(reason)) => {
+                    Err(FatalError::Replica { reason: reason.clone().unwrap_or_default() })
+                }
                 // The replica or the manager was shut down.
                 Some(Err(_)) | None => Ok(()),
             }
         });
     }
 
-    /// Wraps `future` so that it is canceled at shutdown.
-    fn until_cancelled<F>(&self, future: F) -> impl Future<Output = Result<(), String>> + use<F>
-    where
-        F: Future<Output = Result<(), String>>,
-    {
-        let cancel = self.0.cancel.clone();
-        async move { cancel.run_until_cancelled(future).await.unwrap_or(Ok(())) }
-    }
-
     /// Spawns an actor. An error or panic in the actor is fatal for the manager.
     fn spawn_supervised(
         &self,
         name: &'static str,
-        actor: impl Future<Output = Result<(), String>> + Send + 'static,
+        actor: impl Future<Output = Result<(), FatalError>> + Send + 'static,
     ) {
         let fatal = self.0.fatal_error.clone();
         let actor = tokio::spawn(actor);
+
         self.0.task_tracker.spawn(async move {
             let reason = match actor.await {
-                Ok(Err(reason)) => reason,
+                Ok(Err(error)) => error.to_string(),
                 Ok(Ok(())) => return,
                 Err(error) => format!("{name} panicked: {error}"),
             };
+
             fatal.send_if_modified(|state| {
                 let is_first_error = state.is_none();
                 state.get_or_insert(reason);
@@ -321,8 +346,9 @@ impl Manager {
     /// Waits until this manager is a voter, a leader is known and requests can be served. Until then, the manager does
     /// not contribute to fault tolerance. Returns [`ManagerError::NotReady`] after `timeout`.
     pub async fn wait_until_ready(&self, timeout: Duration) -> Result<(), ManagerError> {
-        let (mut leader_state, mut join_status) =
-            (self.0.leader_state.clone(), self.0.join_status.clone());
+        let mut leader_state = self.0.leader_state.clone();
+        let mut join_status = self.0.join_status.clone();
+
         let wait_ready = async {
             let joined = join_status.wait_for(Option::is_none).await.is_ok();
             joined && leader_state.wait_for(LeaderState::is_known).await.is_ok()
@@ -355,6 +381,7 @@ impl Manager {
         let Caller::Node { node_id, .. } = caller else {
             return Err(tonic::Status::permission_denied("only managers can announce an address"));
         };
+
         let is_member =
             self.0.replica.watch_members().borrow().iter().any(|m| m.node_id == *node_id);
         if is_member && self.0.announcer.address_book.record_announcement(node_id, addr) {
@@ -377,17 +404,20 @@ impl Manager {
     /// Returns the node IDs and addresses of all managers, including this one.
     pub fn managers(&self) -> Vec<(String, String)> {
         let group = self.0.replica.watch_members().borrow().clone();
-        let id_and_addr = |m: Member| {
-            let addr = self.0.announcer.address_book.address(&m);
-            (m.node_id, addr)
-        };
-        group.into_iter().map(id_and_addr).collect()
+        let mut managers = Vec::new();
+        for member in group {
+            let addr = self.0.announcer.address_book.address(&member);
+            managers.push((member.node_id, addr));
+        }
+        managers
     }
 
     /// Calls `on_commit` for each commit while this manager is the leader, until shutdown. Commits are skipped if the
     /// subscription falls behind.
     pub async fn watch_leader_commits(&self, mut on_commit: impl FnMut(&Commit)) {
-        let (mut events, cancel) = (self.store().subscribe(), self.0.cancel.clone());
+        let mut events = self.store().subscribe();
+        let cancel = self.0.cancel.clone();
+
         while let Some(next) = cancel.run_until_cancelled(events.next()).await {
             match next {
                 Ok(commit) if self.0.leader_state.borrow().services().is_some() => {
@@ -410,6 +440,7 @@ impl Manager {
             }
             LeaderState::Local { .. } | LeaderState::Unknown => None,
         };
+
         let members = members.unwrap_or_else(|| self.0.replica.members());
         RemovalImpact::new(&members, |m| m.member.node_id == local_node_id)
     }

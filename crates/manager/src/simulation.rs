@@ -6,7 +6,7 @@ use tonic::service::Routes;
 use crate::feature::{Features, Services};
 
 pub use crate::leader::state::{LeaderServices, LeaderState};
-pub use crate::leader::term::TermRunner;
+pub use crate::leader::term::{LeadershipError, TermError, TermRunner};
 pub use crate::leader::usage::UsageService;
 
 /// Returns the services of `features` without authorization or forwarding, for in-process calls.

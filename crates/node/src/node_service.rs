@@ -229,7 +229,7 @@ fn to_probe_result(result: AnnounceResult) -> ManagerProbeResult {
     let (node_id, error) = match result.response {
         Ok(response) if is_manager => (response.node_id, String::new()),
         Ok(_) => (String::new(), "node is not a manager".into()),
-        Err(reason) => (String::new(), reason),
+        Err(error) => (String::new(), error.to_string()),
     };
     ManagerProbeResult { addr: result.target.addr, node_id, error }
 }

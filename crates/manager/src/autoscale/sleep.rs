@@ -101,31 +101,41 @@ impl IdleTracker {
         let view = store.view();
         let previous = std::mem::take(&mut self.phases);
         let services: Vec<&Service> = view.all::<Service>().filter(|s| scales_to_zero(s)).collect();
+
         if services.is_empty() {
             return Ok(());
         }
-        let (coverage, rates) = (traffic.coverage(&view), traffic.rates());
+
+        let coverage = traffic.coverage(&view);
+        let rates = traffic.rates();
 
         // A service that cannot be stored must not hold up the others.
         let mut outcome = Ok(());
         for service in services {
             let phase = Phase::of(&view, service);
-            let unchanged = previous.get(&service.id).filter(|(old, _)| *old == phase);
-            let since = unchanged.map_or_else(Instant::now, |(_, since)| *since);
+            let since = match previous.get(&service.id) {
+                Some(&(old_phase, since)) if old_phase == phase => since,
+                _ => Instant::now(),
+            };
             self.phases.insert(service.id.clone(), (phase, since));
-            let last_active = || traffic.last_active(&service.id);
+
             let result = match phase {
-                // A request that raced with the scale-down, or whose wake request was lost, is still waiting.
-                Phase::Sleeping
-                    if rates.get(&service.id).is_some_and(|rate| rate.active > 0)
-                        && last_active() > Some(since) =>
-                {
+                Phase::Sleeping => {
+                    // A request that raced with the scale-down, or whose wake request was lost, is
+                    // still waiting.
+                    let has_waiting_request =
+                        rates.get(&service.id).is_some_and(|rate| rate.active > 0)
+                            && traffic.last_active(&service.id) > Some(since);
+                    if !has_waiting_request {
+                        continue;
+                    }
                     wake(store, service, now).await
                 }
                 Phase::Serving { spec_version } => {
+                    // The commit repeats this check, because a request may arrive in between.
                     let is_still_idle = |service: &Service| {
                         service.spec_version == spec_version
-                            && is_idle(service, since, last_active(), coverage)
+                            && is_idle(service, since, traffic.last_active(&service.id), coverage)
                     };
                     if !is_still_idle(service) {
                         continue;
@@ -133,7 +143,7 @@ impl IdleTracker {
                     let event = sleep_event(&view, service, now);
                     commit(store, service, &event, now, is_still_idle).await
                 }
-                Phase::Sleeping | Phase::Unsettled => continue,
+                Phase::Unsettled => continue,
             };
             outcome = outcome.and(result);
         }
@@ -172,9 +182,9 @@ pub(super) fn running_tasks<'v>(
     view: &'v View,
     service: &'v Service,
 ) -> impl Iterator<Item = &'v Task> {
-    let is_running =
-        |t: &&Task| t.state() == TaskState::Running && t.desired_state() == TaskState::Running;
-    view.tasks_by_service(&service.id).filter(is_running)
+    view.tasks_by_service(&service.id).filter(|task| {
+        task.state() == TaskState::Running && task.desired_state() == TaskState::Running
+    })
 }
 
 #[cfg(test)]

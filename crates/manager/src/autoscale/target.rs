@@ -41,12 +41,14 @@ pub(super) fn recommend(
         is_complete &= candidate.is_some();
         candidates.extend(candidate);
     }
+
     let current = service.replicas()?;
     if rule.requests_per_second > 0 {
         let rate = load.rates.get(&service.id).map_or(0.0, |rate| rate.requests_per_second);
         is_complete &= load.has_all_rates;
         candidates.push(for_requests(rule.requests_per_second, rate, current));
     }
+
     let mut largest = candidates.into_iter().max_by_key(|candidate| candidate.replicas)?;
     if !is_complete {
         largest.replicas = largest.replicas.max(current);
@@ -61,12 +63,17 @@ fn for_cpu(
     running: &[&Task],
     load: &Load,
 ) -> Option<Recommendation> {
-    let usage = running.iter().map(|t| load.cpu_by_task.get(&t.id).map(|cpu| u128::from(*cpu)));
-    let usage: u128 = usage.sum::<Option<u128>>()?;
+    let mut usage: u128 = 0;
+    for task in running {
+        usage += u128::from(*load.cpu_by_task.get(&task.id)?);
+    }
+
     // Canary tasks take over a part of the load only temporarily.
     let count = running.iter().filter(|task| !task.canary).count() as u128;
+
     let target = u128::from(target);
     let percent = (usage * 100).checked_div(cpu_baseline(service) * count)?;
+
     let replicas = if is_within_tolerance(percent, target) {
         count
     } else {
@@ -79,7 +86,9 @@ fn for_cpu(
 
 /// Unlike CPU usage, the request rate does not depend on the number of tasks, so the step is not limited.
 fn for_requests(target: u32, rate: f64, current: u64) -> Recommendation {
-    let (milli_rate, milli_target) = ((rate * 1000.0) as u128, u128::from(target) * 1000);
+    let milli_rate = (rate * 1000.0) as u128;
+    let milli_target = u128::from(target) * 1000;
+
     let replicas = if is_within_tolerance(milli_rate, milli_target * u128::from(current)) {
         current
     } else {
@@ -92,7 +101,8 @@ fn is_within_tolerance(actual: u128, target: u128) -> bool {
     actual.abs_diff(target).saturating_mul(100) <= target * TOLERANCE_PERCENT
 }
 
-/// Returns the nano-CPUs that correspond to 100% utilization of one task.
+/// Returns the nano-CPUs that correspond to 100% utilization of one task: its reservation, or else
+/// its limit, or else one CPU.
 fn cpu_baseline(service: &Service) -> u128 {
     let resources = service.task_spec().and_then(|t| t.resources.clone()).unwrap_or_default();
     let amounts = [resources.reservations, resources.limits].into_iter().flatten();

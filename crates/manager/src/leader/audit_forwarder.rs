@@ -74,9 +74,11 @@ impl AuditForwarder {
                 let channel = self.peers.channel(&leader).map_err(JobError::failed)?;
                 let request = ReportAuditEventsRequest { events: events.to_vec(), dropped };
                 let mut client = AuditClient::new(channel);
-                let response = timeout(FORWARD_TIMEOUT, client.report_audit_events(request)).await;
-                let response = response.map_err(|_| JobError::failed("request timed out"))?;
-                response.map(drop).map_err(|status| JobError::failed(status.message()))
+                timeout(FORWARD_TIMEOUT, client.report_audit_events(request))
+                    .await
+                    .map_err(|_| JobError::failed("request timed out"))?
+                    .map_err(|status| JobError::failed(status.message()))?;
+                Ok(())
             }
             LeaderState::Unknown => Err(JobError::LeadershipLost),
         }

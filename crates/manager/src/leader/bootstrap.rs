@@ -53,6 +53,7 @@ pub async fn ensure_initialized(
     if store.view().cluster().is_some() {
         return Ok(());
     }
+
     let Some(seed) = seed else {
         return Err(ApiError::Internal(
             "no cluster found in the store: initialization was interrupted; initialize the \
@@ -60,9 +61,11 @@ pub async fn ensure_initialized(
                 .into(),
         ));
     };
+
     let mut cluster = new_cluster(seed)?;
-    let added = swarm_identity::http_authority::add_authority(&mut cluster, clock.now());
-    added.map_err(|error| ApiError::Internal(error.to_string()))?;
+    swarm_identity::http_authority::add_authority(&mut cluster, clock.now())
+        .map_err(|error| ApiError::Internal(error.to_string()))?;
+
     let ingress = new_ingress_network();
     store
         .transact(clock.now_nanos(), |tx| {
@@ -84,7 +87,11 @@ fn new_cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     let key = seed.root.key_pem().ok_or_else(|| {
         ApiError::Internal("root CA of the new cluster has no private key".into())
     })?;
-    let token = || JoinToken::generate(&seed.root, &mut rand::rng()).to_string();
+    let join_tokens = JoinTokens {
+        worker: JoinToken::generate(&seed.root, &mut rand::rng()).to_string(),
+        manager: JoinToken::generate(&seed.root, &mut rand::rng()).to_string(),
+    };
+
     let spec = ClusterSpec {
         annotations: annotations(CLUSTER_NAME),
         task_history_limit: defaults::TASK_HISTORY,
@@ -97,27 +104,35 @@ fn new_cluster(seed: &ClusterSeed) -> Result<Cluster, ApiError> {
     let root_ca = RootCa {
         certificate_pem: seed.root.certificate_pem().to_owned(),
         key_pem: key.to_owned(),
-        join_tokens: Some(JoinTokens { worker: token(), manager: token() }),
+        join_tokens: Some(join_tokens),
         digest: seed.root.digest(),
         ..RootCa::default()
     };
+
     let recovery_key = RecoveryKey::generate().map_err(|e| ApiError::Internal(e.to_string()))?;
     let keys =
         ClusterKeys { recovery_key: recovery_key.bytes().to_vec(), ..ClusterKeys::default() };
-    let or_default = |value: u32, default: u32| if value == 0 { default } else { value };
+
     let default_addr_pool = if seed.default_addr_pool.is_empty() {
         vec![defaults::ADDRESS_POOL.to_owned()]
     } else {
         seed.default_addr_pool.clone()
     };
+
     Ok(Cluster {
         id: seed.cluster_id.clone(),
         spec: Some(spec),
         root_ca: Some(root_ca),
         keys: Some(keys),
         default_addr_pool,
-        subnet_size: or_default(seed.subnet_size, DEFAULT_SUBNET_SIZE),
-        data_path_port: or_default(seed.data_path_port, data_path::DEFAULT_PORT.into()),
+        subnet_size: match seed.subnet_size {
+            0 => DEFAULT_SUBNET_SIZE,
+            size => size,
+        },
+        data_path_port: match seed.data_path_port {
+            0 => data_path::DEFAULT_PORT.into(),
+            port => port,
+        },
         ..Cluster::default()
     })
 }

@@ -119,11 +119,10 @@ where
                     request.extensions_mut().insert(read);
                     return self.handle_locally(request, term_ended).await;
                 }
-                let response = run_in_term(
-                    &term_ended,
-                    forward(self.peers, &self.not_ready, &leader, request),
-                )
-                .await??;
+
+                let forwarded = forward(self.peers, &self.not_ready, &leader, request);
+                let response = run_in_term(&term_ended, forwarded).await??;
+
                 self.replica_reads.observe_version(&response);
                 match version_skew_error(&self.authorizer, &leader.node_id, &response) {
                     Some(status) => Err(status),
@@ -141,6 +140,7 @@ where
     ) -> Result<Response<Body>, Status> {
         let audit_event = self.authorizer.authorize_request(&mut request)?;
         let Ok(response) = run_in_term(&term_ended, self.inner.call(request)).await?;
+
         if let Some(event) = audit_event {
             event.finish(&response);
         }
@@ -160,7 +160,8 @@ async fn forward(
     mut request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
     let unreachable_error = |error: &dyn std::error::Error| {
-        let (node_id, addr) = (&leader.node_id, peers.address(leader));
+        let node_id = &leader.node_id;
+        let addr = peers.address(leader);
         let message = format!(
             "last known leader {node_id} at {addr} is unreachable ({}); {}",
             root_cause(error),
@@ -168,17 +169,22 @@ async fn forward(
         );
         Status::from(ApiError::NoLeader(message))
     };
+
     let account = swarm_budget::current();
     let budget_caller = account.as_ref().map(swarm_budget::Account::caller);
     let class = ChannelClass::for_request(budget_caller, request.uri().path());
     let mut channel = peers.channel_for_class(leader, class).map_err(|e| unreachable_error(&e))?;
+
+    // Never pass on a header that the client has set.
     request.headers_mut().remove(swarm_budget::CALLER_HEADER);
     if let Some(caller) = budget_caller {
         caller.write_header(request.headers_mut());
     }
     set_caller_headers(&mut request)?;
+
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| unreachable_error(&e))?;
     channel.call(request).await.map_err(|error| {
+        // Once the request was sent, the leader may have executed it.
         if request_id::was_never_sent(&error) {
             unreachable_error(&error)
         } else {
@@ -194,8 +200,11 @@ fn version_skew_error(
     response: &Response<Body>,
 ) -> Option<Status> {
     let status = Status::from_header_map(response.headers())?;
-    let release =
-        authorizer.older_release(leader_id).filter(|_| status.code() == Code::Unimplemented)?;
+    if status.code() != Code::Unimplemented {
+        return None;
+    }
+
+    let release = authorizer.older_release(leader_id)?;
     Some(Status::unimplemented(format!(
         "request is not supported by the leader, possibly because {release}, which is older \
          than this manager's version: upgrade the leader ({})",
@@ -232,19 +241,24 @@ fn restore_caller(authorizer: &Authorizer, request: &mut Request<Body>) -> Resul
     let Some(header) = request.headers_mut().remove(CALLER_HEADER) else {
         return Ok(false);
     };
-    let forwarder = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
-    let from_manager = matches!(forwarder, Caller::Node { role: NodeRole::Manager, .. });
+
     // Check the store too, because a demoted or removed manager still holds a manager certificate.
-    if !from_manager || authorizer.authorize(forwarder, RequiredRole::Admins).is_err() {
-        return Err(Status::permission_denied("only managers can forward requests"));
-    }
-    let forwarder = match forwarder {
-        Caller::Node { node_id, .. } => ForwardedBy(node_id.clone()),
-        _ => ForwardedBy(String::new()),
+    let forwarder = match request.extensions().get::<Caller>() {
+        Some(manager @ Caller::Node { node_id, role: NodeRole::Manager, .. })
+            if authorizer.authorize(manager, RequiredRole::Admins).is_ok() =>
+        {
+            ForwardedBy(node_id.clone())
+        }
+        _ => return Err(Status::permission_denied("only managers can forward requests")),
     };
-    let caller = header.to_str().ok().and_then(decode_caller);
-    let caller = caller.ok_or_else(|| Status::invalid_argument("malformed caller header"))?;
+
+    let caller = header
+        .to_str()
+        .ok()
+        .and_then(decode_caller)
+        .ok_or_else(|| Status::invalid_argument("malformed caller header"))?;
     let remote_addr = remote.and_then(|remote| remote.to_str().ok()?.parse().ok());
+
     // Replace the forwarding manager's address with the original caller's.
     request.extensions_mut().insert(TcpConnectInfo { local_addr: None, remote_addr });
     request.extensions_mut().insert(forwarder);
@@ -257,9 +271,11 @@ fn set_caller_headers(request: &mut Request<Body>) -> Result<(), Status> {
     let caller = request.extensions().get::<Caller>().unwrap_or(&Caller::Anonymous);
     let value = HeaderValue::try_from(encode_caller(caller))
         .map_err(|_| Status::internal("caller identity is not a valid header value"))?;
+
     let connection = request.extensions().get::<TcpConnectInfo>();
     let remote = connection.and_then(|connection| connection.remote_addr);
     let remote = remote.and_then(|remote| HeaderValue::try_from(remote.to_string()).ok());
+
     request.headers_mut().insert(CALLER_HEADER, value);
     if let Some(remote) = remote {
         request.headers_mut().insert(REMOTE_ADDR_HEADER, remote);

@@ -38,9 +38,12 @@ pub struct Outages(BTreeMap<String, i64>);
 impl Outages {
     /// Records which managers are currently unreachable.
     pub fn update(&mut self, members: &[MemberState], now: i64) {
-        let is_unreachable = |m: &&MemberState| m.is_voter && !m.reachable && !m.is_leader;
-        let unreachable: Vec<&str> =
-            members.iter().filter(is_unreachable).map(|m| m.member.node_id.as_str()).collect();
+        let unreachable: Vec<&str> = members
+            .iter()
+            .filter(|state| state.is_voter && !state.reachable && !state.is_leader)
+            .map(|state| state.member.node_id.as_str())
+            .collect();
+
         self.0.retain(|node_id, _| unreachable.contains(&node_id.as_str()));
         for node_id in unreachable {
             self.0.entry(node_id.to_owned()).or_insert(now);
@@ -50,10 +53,15 @@ impl Outages {
     /// Returns the managers that have been unreachable for at least `threshold`, longest first.
     fn unreachable_for(&self, now: i64, threshold: Duration) -> Vec<&str> {
         let threshold = nanos(threshold);
-        let mut overdue: Vec<(&String, &i64)> =
-            self.0.iter().filter(|(_, since)| now.saturating_sub(**since) >= threshold).collect();
-        overdue.sort_by_key(|(node_id, since)| (**since, (*node_id).clone()));
-        overdue.into_iter().map(|(node_id, _)| node_id.as_str()).collect()
+        let mut overdue = Vec::new();
+        for (node_id, &since) in &self.0 {
+            if now.saturating_sub(since) >= threshold {
+                overdue.push((since, node_id.as_str()));
+            }
+        }
+
+        overdue.sort_unstable();
+        overdue.into_iter().map(|(_, node_id)| node_id).collect()
     }
 }
 
@@ -71,10 +79,14 @@ pub fn next_role_change(
     if target == 0 || overdue.is_empty() || has_pending_role_change(view, members) {
         return None;
     }
-    let is_reachable = |m: &&MemberState| m.is_voter && (m.reachable || m.is_leader);
-    if members.iter().filter(is_reachable).count() < target {
+
+    // Promote a spare first. An unreachable manager is demoted only once the target is met again.
+    let reachable =
+        members.iter().filter(|state| state.is_voter && (state.reachable || state.is_leader));
+    if reachable.count() < target {
         return find_spare(view).map(|node| RoleChange::Promote(node.id.clone()));
     }
+
     let candidate = overdue
         .into_iter()
         .find(|id| RemovalImpact::new(members, |m| m.member.node_id == **id).keeps_quorum());
@@ -87,11 +99,15 @@ fn replace_after(spec: &ClusterSpec) -> Duration {
 
 /// Returns whether any node's role differs from its desired role, or a manager is not yet a voter.
 fn has_pending_role_change(view: &View, members: &[MemberState]) -> bool {
-    let is_voter = |node: &Node| members.iter().any(|m| m.is_voter && m.member.node_id == node.id);
     view.all::<Node>().any(|node| {
-        let is_converged = node.spec.as_ref().is_some_and(|s| s.desired_role() == node.role());
+        let is_converged =
+            node.spec.as_ref().is_some_and(|spec| spec.desired_role() == node.role());
+        let is_voter =
+            members.iter().any(|state| state.is_voter && state.member.node_id == node.id);
+
         // A promoted node that went down before joining the Raft group does not block other changes.
-        !is_converged || (node.role() == NodeRole::Manager && node.is_ready() && !is_voter(node))
+        let is_joining = node.role() == NodeRole::Manager && node.is_ready() && !is_voter;
+        !is_converged || is_joining
     })
 }
 

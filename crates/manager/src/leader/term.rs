@@ -13,15 +13,17 @@ use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controllers, Statuses};
+use swarm_dispatcher::DispatchError;
 use swarm_dispatcher::Dispatcher;
 use swarm_dispatcher::logs::Broker;
 use swarm_dispatcher::usage::UsageRecorder;
 use swarm_identity::root_rotation::RotationReconciler;
 use swarm_identity::tunnel_secret::TunnelSecretRotation;
+use swarm_orchestrator::ReconcileError;
 use swarm_orchestrator::rebalance::automatic::Balancer;
 use swarm_raft_store::{Leadership, Replica, Store, StoreError};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -45,6 +47,43 @@ const LOSS_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_FAILED_TERMS: u32 = 5;
 /// Minimum duration of a term that resets the count of consecutive failures.
 const MIN_STABLE_TERM: Duration = Duration::from_secs(60);
+
+/// Why a [`TermRunner`] has given up.
+#[derive(Debug, thiserror::Error)]
+pub enum LeadershipError {
+    /// The replica no longer reports leadership changes.
+    #[error("Raft replica stopped")]
+    ReplicaStopped,
+    /// Too many consecutive terms have failed. Contains the last failure.
+    #[error("this manager cannot act as leader: {0}")]
+    RepeatedFailures(#[source] TermError),
+}
+
+/// Why a term ended although this manager was still the leader.
+#[derive(Debug, thiserror::Error)]
+pub enum TermError {
+    /// The replica no longer reports leadership changes.
+    #[error("Raft replica stopped")]
+    ReplicaStopped,
+    /// The writes at the start of the term failed.
+    #[error("failed to assume leadership: {0}")]
+    TakeOver(#[source] ApiError),
+    /// The reconciler returned an error.
+    #[error("reconciler failed: {0}")]
+    Reconciler(#[source] ReconcileError),
+    /// The dispatcher returned an error.
+    #[error("dispatcher failed: {0}")]
+    Dispatcher(#[source] DispatchError),
+    /// The actor with this name returned without an error.
+    #[error("{0} exited unexpectedly")]
+    ActorExited(&'static str),
+    /// An actor panicked.
+    #[error("actor panicked: {0}")]
+    ActorPanicked(#[source] JoinError),
+    /// There was no actor to supervise.
+    #[error("no actor was started")]
+    NoActors,
+}
 
 /// The components that the controllers of one term use.
 pub struct Term {
@@ -73,9 +112,10 @@ pub struct TermRunner {
 
 impl TermRunner {
     /// Runs until canceled. An error is fatal for the node.
-    pub async fn run(self) -> Result<(), String> {
+    pub async fn run(self) -> Result<(), LeadershipError> {
         let mut leadership = self.replica.watch_leadership();
         let mut failures = 0;
+
         while !self.cancel.is_cancelled() {
             let state = leadership.borrow_and_update().clone();
             if !state.is_leader {
@@ -83,23 +123,26 @@ impl TermRunner {
                 tokio::select! {
                     () = self.cancel.cancelled() => break,
                     changed = leadership.changed() => {
-                        changed.map_err(|_| "Raft replica stopped".to_owned())?;
+                        changed.map_err(|_| LeadershipError::ReplicaStopped)?;
                     }
                 }
                 continue;
             }
+
             let start = Instant::now();
-            let Err(reason) = self.run_term(&mut leadership, state.term).await else {
+            let Err(error) = self.run_term(&mut leadership, state.term).await else {
                 // Losing an election is not a failure.
                 failures = 0;
                 continue;
             };
+
             failures = if start.elapsed() >= MIN_STABLE_TERM { 1 } else { failures + 1 };
             if failures >= MAX_FAILED_TERMS {
-                return Err(format!("this manager cannot act as leader: {reason}"));
+                return Err(LeadershipError::RepeatedFailures(error));
             }
-            self.step_down(&reason).await;
+            self.step_down(&error.to_string()).await;
         }
+
         self.publish(LeaderState::Unknown);
         Ok(())
     }
@@ -107,11 +150,13 @@ impl TermRunner {
     /// Publishes the leader that Raft reports while this manager is not leading.
     fn publish_remote_leader(&self, state: &Leadership) {
         let Some(leader) = &state.leader else { return self.publish(LeaderState::Unknown) };
-        let current = self.leader_state.borrow().clone();
-        let is_unchanged =
-            matches!(current, LeaderState::Remote { leader: current, .. } if current == *leader);
-        // This manager was elected but has not started its services yet.
+        let is_unchanged = match &*self.leader_state.borrow() {
+            LeaderState::Remote { leader: published, .. } => published == leader,
+            LeaderState::Local { .. } | LeaderState::Unknown => false,
+        };
+
         if leader.node_id == self.local_node_id {
+            // This manager was elected but has not started its services yet.
             self.publish(LeaderState::Unknown);
         } else if !is_unchanged {
             let term_ended = self.cancel.child_token();
@@ -133,21 +178,24 @@ impl TermRunner {
         &self,
         leadership: &mut watch::Receiver<Leadership>,
         raft_term: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), TermError> {
         let term_ended = self.cancel.child_token();
         let mut actors = JoinSet::new();
-        let term_changed = |l: &Leadership| !l.is_leader || l.term != raft_term;
+        let term_changed = |state: &Leadership| !state.is_leader || state.term != raft_term;
+
         let mut outcome = tokio::select! {
             biased;
             () = self.cancel.cancelled() => Ok(()),
             result = leadership.wait_for(term_changed) => {
-                result.map(|_| ()).map_err(|_| "Raft replica stopped".to_owned())
+                result.map(|_| ()).map_err(|_| TermError::ReplicaStopped)
             }
-            reason = self.run_actors(&term_ended, &mut actors) => Err(reason),
+            error = self.run_actors(&term_ended, &mut actors) => Err(error),
         };
+
         if outcome.is_err() && self.is_shutdown_or_leadership_lost(leadership, term_changed).await {
             outcome = Ok(());
         }
+
         self.publish(LeaderState::Unknown);
         term_ended.cancel();
         let join_all = async { while actors.join_next().await.is_some() {} };
@@ -176,22 +224,24 @@ impl TermRunner {
         &self,
         term_ended: &CancellationToken,
         actors: &mut JoinSet<ActorExit>,
-    ) -> String {
+    ) -> TermError {
         while let Err(error) = self.take_over().await {
             if !is_timeout(&error) {
-                return format!("failed to assume leadership: {error}");
+                return TermError::TakeOver(error);
             }
             tracing::info!(%error, "waiting for quorum before assuming leadership");
             tokio::time::sleep(RETRY_DELAY).await;
         }
+
         let services = Arc::new(self.start_actors(term_ended, actors));
         self.publish(LeaderState::Local { services, term_ended: term_ended.clone() });
         tracing::info!("this manager is now the leader");
+
         match actors.join_next().await {
-            Some(Ok((name, Ok(())))) => format!("{name} exited unexpectedly"),
-            Some(Ok((name, Err(reason)))) => format!("{name} failed: {reason}"),
-            Some(Err(error)) => format!("actor panicked: {error}"),
-            None => "no actor was started".into(),
+            Some(Ok(Ok(name))) => TermError::ActorExited(name),
+            Some(Ok(Err(error))) => error,
+            Some(Err(error)) => TermError::ActorPanicked(error),
+            None => TermError::NoActors,
         }
     }
 
@@ -210,12 +260,16 @@ impl TermRunner {
     ) -> LeaderServices {
         let store = &self.store;
         let managers = Managers::Replicated(self.replica.clone());
+
         let reconciler = swarm_orchestrator::run_with_clock(
             store.clone(),
             self.clock.clone(),
             term_ended.clone(),
         );
-        actors.spawn(async { ("reconciler", reconciler.await.map_err(|e| e.to_string())) });
+        actors.spawn(async {
+            reconciler.await.map_err(TermError::Reconciler)?;
+            Ok("reconciler")
+        });
 
         let dispatcher = Dispatcher::with_managers(
             store.clone(),
@@ -224,13 +278,16 @@ impl TermRunner {
             term_ended.clone(),
         );
         let dispatcher_task = dispatcher.clone().run();
-        actors.spawn(async { ("dispatcher", dispatcher_task.await.map_err(|e| e.to_string())) });
+        actors.spawn(async {
+            dispatcher_task.await.map_err(TermError::Dispatcher)?;
+            Ok("dispatcher")
+        });
 
         let log_broker = Broker::new(store.clone(), term_ended.clone());
         let broker_task = log_broker.clone().run();
         actors.spawn(async {
             broker_task.await;
-            ("log broker", Ok(()))
+            Ok("log broker")
         });
 
         let term = Term {
@@ -248,7 +305,7 @@ impl TermRunner {
         );
         actors.spawn(async {
             run.await;
-            ("controllers", Ok(()))
+            Ok("controllers")
         });
 
         LeaderServices { dispatcher, log_broker }
@@ -256,30 +313,36 @@ impl TermRunner {
 
     /// Returns the controllers that every leader runs.
     fn core_controllers(&self, dispatcher: &Dispatcher) -> Controllers {
-        let store = || self.store.clone();
-        let clock = || self.clock.clone();
-        let managers = || Managers::Replicated(self.replica.clone());
-
+        let Self { replica, store, clock, local_node_id, .. } = self;
+        let managers = Managers::Replicated(replica.clone());
         let mut controllers = Controllers::default();
-        controllers.add(AddressRecorder { replica: self.replica.clone(), clock: clock() });
-        controllers.add(RoleManager::new(store(), managers(), clock(), self.local_node_id.clone()));
-        controllers.add(StandbyController::new(store(), managers(), clock()));
-        controllers.add(LeadershipTransfer(self.replica.clone()));
-        controllers.add(RotationReconciler::new(store(), clock()));
-        controllers.add(TunnelSecretRotation { store: store(), clock: clock() });
+
+        controllers.add(AddressRecorder { replica: replica.clone(), clock: clock.clone() });
+        controllers.add(RoleManager::new(
+            store.clone(),
+            managers.clone(),
+            clock.clone(),
+            local_node_id.clone(),
+        ));
+        controllers.add(StandbyController::new(store.clone(), managers, clock.clone()));
+        controllers.add(LeadershipTransfer(replica.clone()));
+
+        controllers.add(RotationReconciler::new(store.clone(), clock.clone()));
+        controllers.add(TunnelSecretRotation { store: store.clone(), clock: clock.clone() });
+
         controllers.add(UsageRecorder {
             records: dispatcher.usage(),
-            store: store(),
-            clock: clock(),
+            store: store.clone(),
+            clock: clock.clone(),
         });
         controllers.add(Autoscaler::new(
-            store(),
-            clock(),
+            store.clone(),
+            clock.clone(),
             dispatcher.usage(),
             dispatcher.traffic(),
         ));
-        controllers.add(IdleScaler::new(store(), clock(), dispatcher.traffic()));
-        controllers.add(Balancer { store: store(), clock: clock() });
+        controllers.add(IdleScaler::new(store.clone(), clock.clone(), dispatcher.traffic()));
+        controllers.add(Balancer { store: store.clone(), clock: clock.clone() });
         controllers
     }
 
@@ -304,5 +367,5 @@ fn is_timeout(error: &ApiError) -> bool {
     matches!(error, ApiError::Store(StoreError::NoQuorum { .. } | StoreError::Timeout { .. }))
 }
 
-/// Name and result of an exited actor.
-type ActorExit = (&'static str, Result<(), String>);
+/// The name of an actor that has returned normally, or its error.
+type ActorExit = Result<&'static str, TermError>;

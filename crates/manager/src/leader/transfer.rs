@@ -34,8 +34,10 @@ impl Controller for LeadershipTransfer {
         let Err(reason) = self.0.check_disk_space() else { return Ok(Next::after(CHECK_INTERVAL)) };
 
         let view = self.0.store().view();
-        let is_eligible = |manager: &Member| has_disk_space(&view, &manager.node_id);
-        match self.0.transfer_leadership_to(is_eligible).await {
+        let transfer = self
+            .0
+            .transfer_leadership_to(|manager: &Member| has_disk_space(&view, &manager.node_id));
+        match transfer.await {
             Ok(()) => {
                 tracing::warn!(%reason, "transferred leadership to a manager with free disk space")
             }

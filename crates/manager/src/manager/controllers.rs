@@ -35,6 +35,7 @@ impl Manager {
             leader_state: self.0.leader_state.clone(),
             peers,
         });
+
         if let Some(storage) = storage {
             controllers.add(KeySync::new(storage.key_store, Arc::new(replica.clone())));
             controllers.add(SnapshotScheduler {

@@ -18,11 +18,11 @@ impl Manager {
         if !is_leader || replica.members().len() < 2 {
             return;
         }
+
         let view = replica.store().view();
-        let is_eligible = |manager: &Member| {
+        let transfer = replica.transfer_leadership_to(|manager: &Member| {
             !view.get::<Node>(&manager.node_id).is_some_and(Node::is_shutting_down)
-        };
-        let transfer = replica.transfer_leadership_to(is_eligible);
+        });
         if let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await {
             tracing::info!(%error, "failed to transfer leadership");
         }

@@ -11,16 +11,21 @@ use crate::feature::Scrape;
 impl Manager {
     /// Collects cluster metrics. Takes time linear in the number of tasks and accesses the disk.
     pub fn metrics(&self) -> Metrics {
-        let (replica, state) = (&self.0.replica, self.0.leader_state.borrow().clone());
-        let usage = state.services().map(|s| s.dispatcher.usage().service_usage());
+        let replica = &self.0.replica;
+        let state = self.0.leader_state.borrow().clone();
+        let usage = state.services().map(|services| services.dispatcher.usage().service_usage());
+        let is_leader = usage.is_some();
+
         let members = replica.members();
         let reachable = members.iter().filter(|member| member.reachable).count() as u64;
+
         let raft = RaftMetrics {
-            is_leader: usage.is_some(),
+            is_leader,
             members: members.len() as u64,
-            reachable: usage.is_some().then_some(reachable),
+            reachable: is_leader.then_some(reachable),
             replica: replica.metrics(),
         };
+
         let view = replica.store().view();
         let mut metrics = Metrics::collect(&view, &usage.unwrap_or_default(), raft);
         metrics.controllers = self.0.controller_statuses.list();

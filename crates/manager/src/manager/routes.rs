@@ -62,10 +62,11 @@ const MAX_LOG_MESSAGE_SIZE: usize = 2 << 20;
 
 /// Builds the routes for all gRPC services of the manager.
 pub fn routes(inner: &ManagerInner) -> Routes {
-    let (store, clock, recorder) = (inner.replica.store(), &inner.clock, &inner.audit_recorder);
-    let authorizer =
-        Authorizer::new(store.clone(), inner.credentials.identity().cluster_id.clone());
-    let authorizer = authorizer.with_recorder(recorder.clone());
+    let store = inner.replica.store();
+    let clock = &inner.clock;
+    let recorder = &inner.audit_recorder;
+    let cluster_id = inner.credentials.identity().cluster_id.clone();
+    let authorizer = Authorizer::new(store.clone(), cluster_id).with_recorder(recorder.clone());
     let managers = Managers::Replicated(inner.replica.clone());
     let leader_state = &inner.leader_state;
 

@@ -21,14 +21,17 @@ pub(super) async fn open_store(
         Err(StoreError::Corrupted(reason)) if has_peers => reason,
         result => return result,
     };
+
     let backup_dir = config.dir.with_extension(format!("corrupt-{}", new_raft_id()));
-    let (from, to) = (config.dir.clone(), backup_dir.clone());
+    let from = config.dir.clone();
+    let to = backup_dir.clone();
     let rename_result = tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await;
     if let Err(error) = rename_result.map_err(std::io::Error::other).flatten() {
         return Err(StoreError::Corrupted(format!(
             "{reason}; failed to move the store aside: {error}"
         )));
     }
+
     let backup_dir = backup_dir.display();
     tracing::warn!(reason, %backup_dir,
         "moved corrupted store aside; restoring from other managers");

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use swarm_access::error::status_cause;
+use swarm_access::error::{PeerCallError, call_peer};
 use swarm_access::managers::address_book::AddressBook;
 use swarm_ca::Credentials;
 use swarm_raft_store::Member;
@@ -44,8 +44,8 @@ impl AnnounceTarget {
 pub struct AnnounceResult {
     /// The recipient.
     pub target: AnnounceTarget,
-    /// The response or error message.
-    pub response: Result<AnnounceResponse, String>,
+    /// The response, or why there is none.
+    pub response: Result<AnnounceResponse, PeerCallError>,
 }
 
 impl AnnounceResult {
@@ -60,18 +60,15 @@ pub async fn announce(
     credentials: &Credentials,
     target: &AnnounceTarget,
     local_addr: &str,
-) -> Result<AnnounceResponse, String> {
+) -> Result<AnnounceResponse, PeerCallError> {
     let channel = match &target.node_id {
-        Some(node_id) => credentials.peer_channel(&target.addr, node_id),
-        None => credentials.manager_channel(&target.addr),
+        Some(node_id) => credentials.peer_channel(&target.addr, node_id)?,
+        None => credentials.manager_channel(&target.addr)?,
     };
-    let mut client = ManagerDiscoveryClient::new(channel.map_err(|e| e.to_string())?);
-    let call = client.announce(AnnounceRequest { addr: local_addr.to_owned() });
-    match tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => Err(status_cause(&status)),
-        Err(_) => Err(format!("no response within {} s", ANNOUNCE_TIMEOUT.as_secs())),
-    }
+
+    let mut client = ManagerDiscoveryClient::new(channel);
+    let request = AnnounceRequest { addr: local_addr.to_owned() };
+    call_peer(ANNOUNCE_TIMEOUT, client.announce(request)).await
 }
 
 /// Announces this manager's address and records the addresses of other managers.
@@ -94,18 +91,21 @@ impl Announcer {
         members: &[Member],
     ) -> Vec<AnnounceResult> {
         let results = join_all(targets.into_iter().map(|target| self.announce_to(target))).await;
-        let contacted: BTreeSet<&str> = results.iter().map(|t| t.target.addr.as_str()).collect();
+
+        let contacted: BTreeSet<&str> =
+            results.iter().map(|result| result.target.addr.as_str()).collect();
         let mut hints = BTreeSet::new();
-        for response in results.iter().filter_map(|t| t.response.as_ref().ok()) {
-            let candidates = response.managers.iter().filter(|peer| {
-                let is_member = members.iter().any(|m| m.node_id == peer.node_id);
-                is_member
-                    && peer.addr != self.advertise_addr
-                    && !contacted.contains(peer.addr.as_str())
-            });
-            hints
-                .extend(candidates.map(|peer| AnnounceTarget::for_node(&peer.addr, &peer.node_id)));
+        for response in results.iter().filter_map(|result| result.response.as_ref().ok()) {
+            for peer in &response.managers {
+                let is_member = members.iter().any(|member| member.node_id == peer.node_id);
+                let is_new_addr =
+                    peer.addr != self.advertise_addr && !contacted.contains(peer.addr.as_str());
+                if is_member && is_new_addr {
+                    hints.insert(AnnounceTarget::for_node(&peer.addr, &peer.node_id));
+                }
+            }
         }
+
         let hints = hints.into_iter().take(MAX_HINTS).map(|target| self.announce_to(target));
         let hint_results = join_all(hints).await;
         results.into_iter().chain(hint_results).collect()
@@ -114,7 +114,7 @@ impl Announcer {
     async fn announce_to(&self, target: AnnounceTarget) -> AnnounceResult {
         let response = match announce(&self.credentials, &target, &self.advertise_addr).await {
             Ok(response) => self.verify_and_record(&target, response).await,
-            Err(reason) => Err(reason),
+            Err(error) => Err(error),
         };
         AnnounceResult { target, response }
     }
@@ -125,14 +125,17 @@ impl Announcer {
         &self,
         target: &AnnounceTarget,
         response: AnnounceResponse,
-    ) -> Result<AnnounceResponse, String> {
+    ) -> Result<AnnounceResponse, PeerCallError> {
+        // A worker responds without an address.
         if response.addr.is_empty() {
             return Ok(response);
         }
+
         if target.node_id.is_none() {
             let target_with_id = AnnounceTarget::for_node(&target.addr, &response.node_id);
             announce(&self.credentials, &target_with_id, &self.advertise_addr).await?;
         }
+
         if self.address_book.record_announcement(&response.node_id, &target.addr) {
             tracing::info!(manager = response.node_id, addr = target.addr, "discovered manager");
         }

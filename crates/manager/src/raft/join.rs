@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::RngExt;
-use swarm_access::error::status_cause;
+use swarm_access::error::{PeerCallError, call_peer};
 use swarm_api::Node;
-use swarm_raft_store::{Member, Replica};
+use swarm_raft_store::{Member, Replica, StoreError};
 use swarm_rpc::raft_membership_client::RaftMembershipClient;
 use swarm_rpc::{RaftJoinRequest, RaftJoinResponse};
 use swarm_throttle::Backoff;
@@ -23,6 +23,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(150);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// Maximum number of non-manager nodes queried for manager addresses per round.
 const MAX_WORKER_QUERIES: usize = 8;
+
+/// Suggested fix if no other manager is reachable.
+const SET_MANAGERS_HINT: &str =
+    "specify a running manager with 'swarmctl cluster set-managers ADDRESS'";
 
 /// Name of the replica's subdirectory in the manager state directory.
 pub const RAFT_DIR: &str = "raft";
@@ -70,23 +74,25 @@ pub struct Joiner {
 
 impl Joiner {
     /// Keeps this replica in the group with its current address. An error is fatal.
-    pub async fn run(self) -> Result<(), String> {
+    pub async fn run(self) -> Result<(), StoreError> {
         let raft_id = match self.replica.raft_id() {
             Some(raft_id) => raft_id,
             None => {
                 let raft_id = new_raft_id();
-                self.replica.prepare_join(raft_id).await.map_err(|e| e.to_string())?;
+                self.replica.prepare_join(raft_id).await?;
                 raft_id
             }
         };
+
         let mut members_watch = self.replica.watch_members();
         loop {
             self.join_with_retries(raft_id).await;
             self.join_status.send_replace(None);
+
             // The watched member list may lag behind the replica's own state, so check both.
-            let is_removed =
-                |group: &Vec<Member>| !self.is_listed(group, raft_id) && !self.is_voter(raft_id);
-            if members_watch.wait_for(is_removed).await.is_err() {
+            let removed = members_watch
+                .wait_for(|group| !self.is_listed(group, raft_id) && !self.is_voter(raft_id));
+            if removed.await.is_err() {
                 return Ok(());
             }
             // A demoted node stops its manager within seconds. If it is promoted again before that, the manager keeps
@@ -100,7 +106,8 @@ impl Joiner {
         while !self.is_voter(raft_id) {
             match self.try_join(raft_id).await {
                 Ok(()) => return,
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     let reason_changed = self.join_status.borrow().as_ref() != Some(&reason);
                     if reason_changed {
                         tracing::info!(reason, "failed to join the Raft group; retrying");
@@ -108,6 +115,7 @@ impl Joiner {
                     self.join_status.send_replace(Some(reason));
                 }
             }
+
             tokio::select! {
                 () = tokio::time::sleep(backoff.next_delay()) => {}
                 () = self.remotes.changed.notified() => backoff.reset(),
@@ -116,27 +124,31 @@ impl Joiner {
     }
 
     /// Runs one join round: announces this manager's address if it changed, then sends join requests.
-    async fn try_join(&self, raft_id: u64) -> Result<(), String> {
+    async fn try_join(&self, raft_id: u64) -> Result<(), JoinError> {
         let group = self.replica.watch_members().borrow().clone();
         let committed_addr = group.iter().find(|m| m.raft_id == raft_id).map(|m| m.addr.clone());
         let moved_from = committed_addr.filter(|addr| *addr != self.announcer.advertise_addr);
+
         let (mut addrs, mut failures) = match moved_from {
             Some(_) => self.announce(&group).await,
             None => {
                 (self.manager_targets(&group).into_iter().map(|t| t.addr).collect(), Vec::new())
             }
         };
+
         let has_managers = !addrs.is_empty();
         // This manager may be the only member, or may already have been elected.
         if self.replica.watch_leadership().borrow().is_leader {
             addrs.push(self.announcer.advertise_addr.clone());
         }
+
         for addr in addrs {
             match self.request_join(&addr, raft_id).await {
                 Ok(_) => return Ok(()),
-                Err(reason) => failures.push(format!("{addr}: {reason}")),
+                Err(error) => failures.push(format!("{addr}: {error}")),
             }
         }
+
         Err(join_error(
             moved_from.as_deref(),
             &self.announcer.advertise_addr,
@@ -158,10 +170,12 @@ impl Joiner {
 
     /// Returns the other Raft members and the configured remotes.
     fn manager_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
-        let peers = group.iter().filter(|m| m.node_id != self.local_node_id);
-        let peers = peers
-            .map(|m| AnnounceTarget::for_node(self.announcer.address_book.address(m), &m.node_id));
-        let mut targets: Vec<AnnounceTarget> = peers.collect();
+        let mut targets = Vec::new();
+        for member in group.iter().filter(|member| member.node_id != self.local_node_id) {
+            let addr = self.announcer.address_book.address(member);
+            targets.push(AnnounceTarget::for_node(addr, &member.node_id));
+        }
+
         for addr in self.remotes.addresses() {
             if addr != self.announcer.advertise_addr && !targets.iter().any(|t| t.addr == addr) {
                 targets.push(AnnounceTarget::any_manager(addr));
@@ -173,14 +187,13 @@ impl Joiner {
     /// Returns a few nodes outside the Raft group to ask for manager addresses, preferring nodes that are not down.
     fn worker_targets(&self, group: &[Member]) -> Vec<AnnounceTarget> {
         let view = self.replica.store().view();
-        let nodes = view.all::<Node>().filter(|n| !group.iter().any(|m| m.node_id == n.id));
-        let mut nodes: Vec<&Node> = nodes.collect();
-        nodes.sort_by_key(|n| n.is_down());
-        let to_target = |n: &&Node| {
-            let addr = n.description.as_ref().map(|d| d.listen_addr.clone());
-            addr.filter(|addr| !addr.is_empty()).map(|addr| AnnounceTarget::for_node(addr, &n.id))
-        };
-        nodes.iter().filter_map(to_target).take(MAX_WORKER_QUERIES).collect()
+        let mut nodes: Vec<&Node> = view
+            .all::<Node>()
+            .filter(|node| !group.iter().any(|member| member.node_id == node.id))
+            .collect();
+        nodes.sort_by_key(|node| node.is_down());
+
+        nodes.into_iter().filter_map(node_target).take(MAX_WORKER_QUERIES).collect()
     }
 
     /// Returns whether this replica is a voter with its current address.
@@ -198,18 +211,21 @@ impl Joiner {
         group.iter().any(|m| m.raft_id == raft_id && m.addr == self.announcer.advertise_addr)
     }
 
-    async fn request_join(&self, remote: &str, raft_id: u64) -> Result<RaftJoinResponse, String> {
-        let channel =
-            self.announcer.credentials.manager_channel(remote).map_err(|e| e.to_string())?;
+    async fn request_join(
+        &self,
+        remote: &str,
+        raft_id: u64,
+    ) -> Result<RaftJoinResponse, PeerCallError> {
+        let channel = self.announcer.credentials.manager_channel(remote)?;
         let request = RaftJoinRequest { addr: self.announcer.advertise_addr.clone(), raft_id };
-        let mut client = RaftMembershipClient::new(channel);
-        let response = tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await;
-        match response {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(status_cause(&status)),
-            Err(_) => Err(format!("no response within {} s", JOIN_TIMEOUT.as_secs())),
-        }
+        call_peer(JOIN_TIMEOUT, RaftMembershipClient::new(channel).join(request)).await
     }
+}
+
+/// Returns the node as a recipient of announcements, if it has reported an address.
+fn node_target(node: &Node) -> Option<AnnounceTarget> {
+    let addr = &node.description.as_ref()?.listen_addr;
+    (!addr.is_empty()).then(|| AnnounceTarget::for_node(addr, &node.id))
 }
 
 fn failure_message(result: &AnnounceResult) -> Option<String> {
@@ -217,35 +233,43 @@ fn failure_message(result: &AnnounceResult) -> Option<String> {
     Some(format!("{}: {reason}", result.target.addr))
 }
 
-/// Formats the reason for a failed join round, with a suggested fix.
+/// Why a join round failed. `attempts` lists the failed calls, as a suffix of the message.
+#[derive(Debug, thiserror::Error)]
+enum JoinError {
+    #[error(
+        "this manager moved from {old_addr} to {addr} and cannot reach any other \
+         manager{attempts}: {SET_MANAGERS_HINT}"
+    )]
+    MovedAndIsolated { old_addr: String, addr: String, attempts: String },
+    #[error(
+        "this manager moved from {old_addr} to {addr}; no leader has committed the new address \
+         yet{attempts}"
+    )]
+    MoveNotCommitted { old_addr: String, addr: String, attempts: String },
+    #[error("this manager cannot reach any other manager to join{attempts}: {SET_MANAGERS_HINT}")]
+    Isolated { attempts: String },
+    #[error("this manager has not joined the Raft group yet{attempts}")]
+    NotJoined { attempts: String },
+}
+
+/// Classifies a failed join round.
 fn join_error(
     moved_from: Option<&str>,
     addr: &str,
     failures: &[String],
     has_managers: bool,
-) -> String {
+) -> JoinError {
     let attempts = match failures {
         [] => String::new(),
         failures => format!(" (tried {})", failures.join("; ")),
     };
-    let hint = "specify a running manager with 'swarmctl cluster set-managers ADDRESS'";
-    match (moved_from, has_managers) {
-        (Some(old_addr), false) => {
-            format!(
-                "this manager moved from {old_addr} to {addr} and cannot reach any other \
-                 manager{attempts}: {hint}"
-            )
-        }
-        (Some(old_addr), true) => {
-            format!(
-                "this manager moved from {old_addr} to {addr}; no leader has committed the new \
-                 address yet{attempts}"
-            )
-        }
-        (None, false) => {
-            format!("this manager cannot reach any other manager to join{attempts}: {hint}")
-        }
-        (None, true) => format!("this manager has not joined the Raft group yet{attempts}"),
+    let addr = addr.to_owned();
+
+    match (moved_from.map(str::to_owned), has_managers) {
+        (Some(old_addr), false) => JoinError::MovedAndIsolated { old_addr, addr, attempts },
+        (Some(old_addr), true) => JoinError::MoveNotCommitted { old_addr, addr, attempts },
+        (None, false) => JoinError::Isolated { attempts },
+        (None, true) => JoinError::NotJoined { attempts },
     }
 }
 
@@ -256,14 +280,14 @@ mod tests {
     #[test]
     fn join_error_lists_attempts_and_hint() {
         let failures = ["b:1: connection refused".to_owned(), "c:1: no route".to_owned()];
-        let message = join_error(Some("a:1"), "a:2", &failures, false);
+        let message = join_error(Some("a:1"), "a:2", &failures, false).to_string();
         assert_eq!(
             message,
             "this manager moved from a:1 to a:2 and cannot reach any other manager (tried b:1: \
              connection refused; c:1: no route): specify a running manager with 'swarmctl \
              cluster set-managers ADDRESS'"
         );
-        let message = join_error(None, "a:2", &[], false);
+        let message = join_error(None, "a:2", &[], false).to_string();
         assert!(message.contains("to join: specify a running manager"), "{message}");
     }
 }

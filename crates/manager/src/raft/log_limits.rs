@@ -29,14 +29,15 @@ impl Controller for LogLimitSync {
 
 /// Returns the log limits in `spec`. Zero values select the defaults, and larger values than the log supports are capped.
 fn log_limits_from_spec(spec: &ClusterSpec) -> LogLimits {
-    let or_default = |value: u64, default: u64| {
-        if value == 0 { default } else { value.min(LogLimits::MAX_RETAINED) }
-    };
     LogLimits {
-        snapshot_interval: or_default(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
-        retained_entries: or_default(
+        snapshot_interval: limit_or(spec.snapshot_interval, defaults::SNAPSHOT_INTERVAL),
+        retained_entries: limit_or(
             spec.log_entries_for_slow_followers,
             defaults::LOG_ENTRIES_FOR_SLOW_FOLLOWERS,
         ),
     }
+}
+
+fn limit_or(value: u64, default: u64) -> u64 {
+    if value == 0 { default } else { value.min(LogLimits::MAX_RETAINED) }
 }

@@ -41,11 +41,13 @@ impl RoleManager {
 
     async fn demote(&self, node_id: &str) -> Result<(), JobError> {
         check_removal(&self.managers.members(), node_id, &[])?;
+
         // The leader cannot remove itself. It transfers leadership, and the next leader completes the demotion.
         if node_id == self.local_node_id {
             self.managers.transfer_leadership().await?;
             return Err(JobError::LeadershipLost);
         }
+
         self.managers.remove_member(node_id).await?;
         Ok(self.set_role(node_id, NodeRole::Worker).await?)
     }
@@ -54,12 +56,13 @@ impl RoleManager {
         self.store
             .transact(self.clock.now_nanos(), |tx| {
                 let Some(mut node) = tx.view().get::<Node>(node_id).cloned() else { return Ok(()) };
+
                 // The desired role may have changed since it was read.
-                if node.role() == role
-                    || node.spec.as_ref().is_none_or(|s| s.desired_role() != role)
-                {
+                let is_desired = node.spec.as_ref().is_some_and(|spec| spec.desired_role() == role);
+                if !is_desired || node.role() == role {
                     return Ok(());
                 }
+
                 apply_role(&mut node, role);
                 Ok(tx.update(node)?)
             })
@@ -141,11 +144,14 @@ pub async fn store_manager_addresses(
     store
         .transact(clock.now_nanos(), |tx| {
             for member in members {
-                // The node may have been demoted since the members were listed.
-                let node = tx.view().get::<Node>(&member.node_id);
-                let Some(mut node) = node.filter(|n| n.role() == NodeRole::Manager).cloned() else {
+                let Some(mut node) = tx.view().get::<Node>(&member.node_id).cloned() else {
                     continue;
                 };
+                // The node may have been demoted since the members were listed.
+                if node.role() != NodeRole::Manager {
+                    continue;
+                }
+
                 let status = ManagerStatus {
                     raft_id: member.raft_id,
                     addr: member.addr.clone(),
@@ -163,9 +169,10 @@ pub async fn store_manager_addresses(
 
 /// Returns the ID and desired role of each node with a pending role change.
 fn pending_role_changes(view: &View) -> Jobs<NodeRole> {
-    let pending = |node: &Node| {
-        let desired = node.spec.as_ref()?.desired_role();
-        (desired != node.role()).then(|| (node.id.clone(), desired))
-    };
-    view.all::<Node>().filter_map(pending).collect()
+    view.all::<Node>()
+        .filter_map(|node| {
+            let desired = node.spec.as_ref()?.desired_role();
+            (desired != node.role()).then(|| (node.id.clone(), desired))
+        })
+        .collect()
 }

@@ -92,23 +92,29 @@ pub struct NotReadyReason {
 impl NotReadyReason {
     /// Returns the reason as a single line.
     pub fn message(&self) -> String {
-        let fatal = self.fatal_error.borrow().clone();
-        let reason = fatal.or_else(|| self.join_status.borrow().clone());
-        reason.unwrap_or_else(|| self.quorum_message())
+        if let Some(reason) = self.fatal_error.borrow().clone() {
+            return reason;
+        }
+        if let Some(reason) = self.join_status.borrow().clone() {
+            return reason;
+        }
+        self.quorum_message()
     }
 
     fn quorum_message(&self) -> String {
         let group = self.replica.watch_members().borrow().clone();
         let view = self.replica.store().view();
-        let unreachable: Vec<String> = group
-            .iter()
-            .filter_map(|member| {
-                let PeerFailure { addr, reason } = self.peer_failures.get(&member.node_id)?;
-                let name = view.get::<Node>(&member.node_id).map_or("", Node::hostname);
-                let name = if name.is_empty() { &member.node_id } else { name };
-                Some(format!("{name} at {addr}: {reason}"))
-            })
-            .collect();
+
+        let mut unreachable = Vec::new();
+        for member in &group {
+            let Some(PeerFailure { addr, reason }) = self.peer_failures.get(&member.node_id) else {
+                continue;
+            };
+            let hostname = view.get::<Node>(&member.node_id).map_or("", Node::hostname);
+            let name = if hostname.is_empty() { &member.node_id } else { hostname };
+            unreachable.push(format!("{name} at {addr}: {reason}"));
+        }
+
         format_quorum_message(group.len(), &unreachable)
     }
 }
@@ -119,8 +125,8 @@ fn format_quorum_message(manager_count: usize, unreachable: &[String]) -> String
     }
     format!(
         "{} of {manager_count} managers are reachable and {} are required; no response from {}; \
-         if a \
-         manager's address has changed, specify it with 'swarmctl cluster set-managers ADDRESS'",
+         if a manager's address has changed, specify it with 'swarmctl cluster set-managers \
+         ADDRESS'",
         manager_count.saturating_sub(unreachable.len()),
         quorum(manager_count),
         unreachable.join(", ")

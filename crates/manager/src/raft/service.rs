@@ -53,6 +53,7 @@ impl PeerTransport {
             }
             Err(status) => status,
         };
+
         let reason = status_cause(&status);
         let addr = call.record_failure(&reason);
         Err(match status.code() {
@@ -112,8 +113,10 @@ impl Stream for EnvelopeStream {
     type Item = RaftEnvelope;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<RaftEnvelope>> {
-        let chunk = self.0.as_mut().poll_next(cx);
-        chunk.map(|chunk| chunk?.ok().map(|body| RaftEnvelope { body }))
+        self.0.as_mut().poll_next(cx).map(|chunk| match chunk {
+            Some(Ok(body)) => Some(RaftEnvelope { body }),
+            Some(Err(_)) | None => None,
+        })
     }
 }
 
@@ -135,9 +138,11 @@ impl RaftService {
     ) -> Result<Response<RaftEnvelope>, Status> {
         // The replica checks that the message's Raft ID belongs to the authenticated node.
         let caller_node_id = calling_node(&request)?;
-        let body =
-            self.replica.handle_rpc_from(&caller_node_id, rpc, &request.into_inner().body).await;
-        let body = body.map_err(|error| Status::internal(error.to_string()))?;
+        let body = self
+            .replica
+            .handle_rpc_from(&caller_node_id, rpc, &request.into_inner().body)
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftEnvelope { body }))
     }
 }
@@ -173,8 +178,12 @@ impl raft_server::Raft for RaftService {
                 reason: status.message().to_owned(),
             })
         });
-        let body = self.replica.handle_snapshot_from(&caller_node_id, Box::pin(chunks)).await;
-        let body = body.map_err(|error| Status::internal(error.to_string()))?;
+
+        let body = self
+            .replica
+            .handle_snapshot_from(&caller_node_id, Box::pin(chunks))
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftEnvelope { body }))
     }
 }

@@ -108,8 +108,9 @@ impl RecoveredState {
             .view
             .cluster()
             .ok_or(RecoveryError::IncompleteState("the cluster was not initialized"))?;
-        let root = cluster.root_ca.as_ref().filter(|root| !root.key_pem.is_empty());
-        root.ok_or(RecoveryError::IncompleteState("the root CA key is missing"))?;
+        if cluster.root_ca.as_ref().is_none_or(|root| root.key_pem.is_empty()) {
+            return Err(RecoveryError::IncompleteState("the root CA key is missing"));
+        }
         Ok(self)
     }
 
@@ -134,6 +135,7 @@ impl RecoveredState {
             let times = view.all::<T>().filter_map(|o| o.meta()?.updated_at.as_ref().map(to_nanos));
             times.max().unwrap_or(0)
         }
+
         let view = &self.view;
         let timestamps = [
             last_updated::<Cluster>(view),
@@ -198,12 +200,15 @@ pub fn restore(
         skip_volume_generations(tx, unix_nanos(now))?;
         install_sole_manager(tx, new_manager, raft_id)
     })?;
+
     let cluster =
         view.cluster().ok_or(RecoveryError::IncompleteState("the cluster was not initialized"))?;
+
     let (key, csr) = new_csr()?;
     let pem = sign(&view, cluster, &csr, &new_manager.node_id, NodeRole::Manager, now)?;
     let roots = cluster.root_ca.as_ref().map(trusted_roots).unwrap_or_default();
     let identity = Identity::new(pem, key, roots)?;
+
     let member =
         Member { raft_id, node_id: new_manager.node_id.clone(), addr: new_manager.addr.clone() };
     create_group(&dir.join(RAFT_DIR), data_keys, &member, recovered.next_term, &view)?;
@@ -257,6 +262,7 @@ fn install_sole_manager(
             tx.update(node)?;
         }
     }
+
     let status =
         Some(ManagerStatus { raft_id, addr: new_manager.addr.clone(), ..ManagerStatus::default() });
     match tx.view().get::<Node>(&new_manager.node_id).cloned() {

@@ -89,11 +89,13 @@ impl SnapshotScheduler {
         if interval.is_zero() {
             return None;
         }
+
         let now = self.clock.now();
         let newest = latest_snapshot(self.dir.clone()).await;
         if newest.as_ref().is_some_and(|n| is_unchanged_since(&self.replica.store(), n.index)) {
             return Some(POLL_INTERVAL.min(interval));
         }
+
         let due_at = match newest {
             Some(newest) => saved_at(&newest) + interval,
             None => self.started_at + interval.min(INITIAL_DELAY),
@@ -104,9 +106,12 @@ impl SnapshotScheduler {
 
     async fn save(&self) -> Result<(), ArchiveError> {
         let view = self.replica.store().view();
-        let (index, (_, keep)) = (view.version(), configured_policy(&view));
+        let index = view.version();
+        let (_, keep) = configured_policy(&view);
+
         let path = save_to(&self.replica, &self.clock, view, self.dir.clone()).await?;
         tracing::info!(path = %path.display(), index, "saved snapshot");
+
         let dir = self.dir.clone();
         let pruned = tokio::task::spawn_blocking(move || prune(&dir, keep as usize)).await;
         Ok(pruned.map_err(io::Error::other)??)
@@ -120,11 +125,14 @@ pub async fn save_to(
     view: View,
     dir: PathBuf,
 ) -> Result<PathBuf, ArchiveError> {
-    let key = ManagerKeys::from_view(&view).and_then(|c| c.recovery_key);
-    let key = key.ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
+    let key = ManagerKeys::from_view(&view)
+        .and_then(|keys| keys.recovery_key)
+        .ok_or_else(|| io::Error::other("the cluster has no recovery key"))?;
     let metadata = replica.archive_meta(&view, unix_nanos(clock.now()));
-    let work = move || write_snapshot(&dir, &view, &metadata, &key);
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+
+    tokio::task::spawn_blocking(move || write_snapshot(&dir, &view, &metadata, &key))
+        .await
+        .map_err(io::Error::other)?
 }
 
 /// Returns the newest snapshot in `dir`, or `None` if there is none or the directory is unreadable.
@@ -147,15 +155,19 @@ fn is_unchanged_since(store: &Store, version: u64) -> bool {
 }
 
 fn is_status_change(change: &Change) -> bool {
-    let without_status = |cluster: &Cluster| {
-        let mut cluster = Cluster { meta: None, ..cluster.clone() };
-        for target in &mut cluster.backup_targets {
-            (target.last_snapshot, target.snapshot_error) = (None, String::new());
-        }
-        cluster
-    };
-    let clusters = change.old::<Cluster>().zip(change.object::<Cluster>());
-    clusters.is_some_and(|(old, new)| without_status(old) == without_status(new))
+    match (change.old::<Cluster>(), change.object::<Cluster>()) {
+        (Some(old), Some(new)) => without_upload_status(old) == without_upload_status(new),
+        _ => false,
+    }
+}
+
+fn without_upload_status(cluster: &Cluster) -> Cluster {
+    let mut cluster = Cluster { meta: None, ..cluster.clone() };
+    for target in &mut cluster.backup_targets {
+        target.last_snapshot = None;
+        target.snapshot_error.clear();
+    }
+    cluster
 }
 
 fn saved_at(file: &SnapshotFile) -> SystemTime {
@@ -169,6 +181,7 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
+
     let mut files = Vec::new();
     for entry in entries {
         let entry = entry?;
@@ -181,8 +194,8 @@ pub fn list(dir: &Path) -> io::Result<Vec<SnapshotFile>> {
             size_bytes: entry.metadata()?.len(),
         });
     }
-    let order = |file: &SnapshotFile| (file.index, file.saved_at.map(|at| at.seconds));
-    files.sort_by_key(|file| std::cmp::Reverse(order(file)));
+
+    files.sort_by_key(|file| std::cmp::Reverse((file.index, file.saved_at.map(|at| at.seconds))));
     Ok(files)
 }
 
@@ -204,28 +217,31 @@ fn write_snapshot(
     metadata: &ArchiveMeta,
     key: &RecoveryKey,
 ) -> Result<PathBuf, ArchiveError> {
-    let storage_full = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-    swarm_disk::check_space(dir, Level::Critical).map_err(storage_full)?;
+    swarm_disk::check_space(dir, Level::Critical)
+        .map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
     fs::create_dir_all(dir)?;
+
     let path = dir.join(file_name(metadata.saved_at_ns.div_euclid(1_000_000_000), view.version()));
     // Use a fixed temporary name so that the next attempt reuses any file left by a crash.
     let temp_path = dir.join("pending");
     swarm_disk::write_atomic_with(&temp_path, 0o600, |file| {
         let mut file = io::BufWriter::new(file);
-        write_archive(view, metadata, key.bytes(), |chunk| file.write_all(chunk)).map_err(
-            |error| match error {
-                ArchiveError::Io(error) => error,
-                other => io::Error::other(other),
-            },
-        )?;
-        file.flush()
+        match write_archive(view, metadata, key.bytes(), |chunk| file.write_all(chunk)) {
+            Ok(_) => file.flush(),
+            Err(ArchiveError::Io(error)) => Err(error),
+            Err(error) => Err(io::Error::other(error)),
+        }
     })?;
+
     swarm_disk::rename(&temp_path, &path)?;
     Ok(path)
 }
 
 fn prune(dir: &Path, keep: usize) -> io::Result<()> {
-    list(dir)?.iter().skip(keep).try_for_each(|old| fs::remove_file(&old.path))
+    for old in list(dir)?.iter().skip(keep) {
+        fs::remove_file(&old.path)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

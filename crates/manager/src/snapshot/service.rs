@@ -41,10 +41,12 @@ impl snapshots_server::Snapshots for SnapshotService {
     ) -> Result<Response<ChunkStream>, Status> {
         audit::set_object(&request, |_| "cluster".into());
         self.replica.read_barrier().await.map_err(ApiError::from)?;
+
         let view = self.replica.store().view();
         let key = ManagerKeys::from_view(&view).and_then(|keys| keys.recovery_key);
         let key = key.ok_or_else(|| Status::internal("the cluster has no recovery key"))?;
         let metadata = self.replica.archive_meta(&view, self.clock.now_nanos());
+
         let (sender, chunks) = mpsc::channel(BUFFERED_CHUNKS);
         // Encoding a large store would block the runtime.
         tokio::task::spawn_blocking(move || send_snapshot(&sender, &view, &metadata, key.bytes()));
@@ -62,6 +64,7 @@ fn send_snapshot(sender: &Sender, view: &View, metadata: &ArchiveMeta, key: &[u8
         let chunk = SnapshotChunk { data: chunk.to_vec(), info: None };
         sender.blocking_send(Ok(chunk)).map_err(std::io::Error::other)
     });
+
     let info = SnapshotInfo {
         index: view.version(),
         term: metadata.term,

@@ -50,6 +50,7 @@ impl http_body::Body for TermBody {
         if self.is_terminated {
             return Poll::Ready(None);
         }
+
         // Deliver available frames first, so that a completed response is not discarded.
         if let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) {
             return Poll::Ready(frame);
@@ -57,6 +58,7 @@ impl http_body::Body for TermBody {
         if self.term_ended.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
+
         self.is_terminated = true;
         let mut trailers = HeaderMap::new();
         leader_changed_status().add_header(&mut trailers)?;

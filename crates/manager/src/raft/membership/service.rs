@@ -31,23 +31,27 @@ impl MembershipService {
         request: RaftJoinRequest,
     ) -> Result<RaftJoinResponse, ApiError> {
         self.managers.read_barrier().await?;
-        let is_manager = |n: &Node| {
-            n.role() == NodeRole::Manager
-                && n.spec.as_ref().is_some_and(|s| s.desired_role() == NodeRole::Manager)
-        };
-        if !self.store.view().get::<Node>(node_id).is_some_and(is_manager) {
+
+        let is_manager = self.store.view().get::<Node>(node_id).is_some_and(|node| {
+            node.role() == NodeRole::Manager
+                && node.spec.as_ref().is_some_and(|spec| spec.desired_role() == NodeRole::Manager)
+        });
+        if !is_manager {
             return Err(ApiError::Denied(format!(
                 "node {node_id} is not a manager of this swarm: promote it first"
             )));
         }
+
         if request.raft_id == 0 || request.addr.is_empty() {
             return Err(ApiError::Invalid("join request requires a Raft ID and an address".into()));
         }
+
         let member =
             Member { raft_id: request.raft_id, node_id: node_id.into(), addr: request.addr };
         // If the replica lost its log and has a new Raft ID, this removes its old member first.
         self.managers.add_member(member.clone()).await?;
         store_manager_addresses(&self.store, &self.clock, std::slice::from_ref(&member)).await?;
+
         let members = self.managers.members().into_iter().map(|m| RaftMember {
             raft_id: m.member.raft_id,
             node_id: m.member.node_id,
@@ -60,14 +64,18 @@ impl MembershipService {
         self.managers.read_barrier().await?;
         let members = self.managers.members();
         check_removal(&members, node_id, &desired_workers(&self.store.view()))?;
+
         // Set the desired role first. A removed replica tries to rejoin, which is rejected only if its desired role is worker.
         self.set_desired_worker(node_id, |_| {}).await?;
+
+        // The leader cannot remove itself, so the client must retry with the next one.
         if members.iter().any(|m| m.is_leader && m.member.node_id == node_id) {
             self.managers.transfer_leadership().await?;
             return Err(ApiError::Unavailable(
                 "the leader transferred leadership: try again".into(),
             ));
         }
+
         self.managers.remove_member(node_id).await?;
         self.set_desired_worker(node_id, |node| apply_role(node, NodeRole::Worker)).await
     }
@@ -107,10 +115,12 @@ impl raft_membership_server::RaftMembership for MembershipService {
         let requested_node_id = request.get_ref().node_id.clone();
         let node_id =
             if requested_node_id.is_empty() { calling_node(&request)? } else { requested_node_id };
+
         swarm_rpc::audit::set_object(&request, |_| {
             let view = self.store.view();
             format!("manager {}", view.get::<Node>(&node_id).map_or(&*node_id, Node::hostname))
         });
+
         Self::leave(self, &node_id).await?;
         Ok(Response::new(RaftLeaveResponse {}))
     }
