@@ -11,7 +11,7 @@ use swarm_api::{Notification, NotificationTarget, Platform};
 use swarm_control::image_query::ImageQuery;
 use swarm_notifications::{SendError, WebhookSender};
 use swarm_raft_store::View;
-use swarm_registry::ImageRegistry;
+use swarm_registry::{ImageRegistry, ImageRegistryError};
 
 pub use self::offline::Offline;
 use crate::world::World;
@@ -59,17 +59,35 @@ impl ExternalClient {
 }
 
 impl ImageRegistry for ExternalClient {
-    fn list_tags<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<String>, String>> {
-        Box::pin(async move { self.transmit().await.map(|()| vec![TAG.to_owned()]) })
+    fn list_tags<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>> {
+        Box::pin(async move {
+            self.transmit().await?;
+            Ok(vec![TAG.to_owned()])
+        })
     }
 
-    fn digest<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>> {
-        Box::pin(async move { self.transmit().await.map(|()| self.0.external.lock().digest()) })
+    fn digest<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<String, ImageRegistryError>> {
+        Box::pin(async move {
+            self.transmit().await?;
+            Ok(self.0.external.lock().digest())
+        })
     }
 
-    fn platforms<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<Platform>, String>> {
+    fn platforms<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<Platform>, ImageRegistryError>> {
         // Simulated workers have no platform.
-        Box::pin(async move { self.transmit().await.map(|()| Vec::new()) })
+        Box::pin(async move {
+            self.transmit().await?;
+            Ok(Vec::new())
+        })
     }
 }
 

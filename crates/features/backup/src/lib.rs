@@ -24,3 +24,6 @@ pub use feature::Backup;
 pub use reader::BackupReader;
 pub use repository_client::{ProcessClient, RepositoryError};
 pub use snapshot_upload::RepositoryClient;
+
+/// The error of a [`BackupReader`] or [`RepositoryClient`]. Its message is shown to the user.
+pub type AccessError = Box<dyn std::error::Error + Send + Sync>;

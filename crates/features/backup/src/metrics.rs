@@ -16,9 +16,6 @@ pub(crate) fn collect(view: &View, now: i64) -> Vec<Metric> {
         states.push(([volume.name(), "backup"], health::of_backups(volume, now)));
         states.push(([volume.name(), "verification"], health::of_verifications(volume, now)));
     }
-    let samples = |select: fn(&Health) -> Option<f64>| {
-        states.iter().filter_map(move |(labels, health)| Some((*labels, select(health)?)))
-    };
 
     let uploads = snapshot_targets(view)
         .map(|target| ([&target.name], f64::from(!target.snapshot_error.is_empty())));
@@ -28,15 +25,29 @@ pub(crate) fn collect(view: &View, now: i64) -> Vec<Metric> {
             "swarm_volume_last_success_timestamp_seconds",
             "Time of a volume's last successful backup or verification.",
         )
-        .with_labels(labels, samples(|health| Some(health.succeeded_at?.seconds as f64))),
+        .with_labels(labels, samples(&states, |health| Some(health.succeeded_at?.seconds as f64))),
         Metric::gauge("swarm_volume_failed", "Whether the last backup or verification failed.")
-            .with_labels(labels, samples(|health| Some(f64::from(health.error.is_some())))),
+            .with_labels(
+                labels,
+                samples(&states, |health| Some(f64::from(health.error.is_some()))),
+            ),
         Metric::gauge("swarm_volume_overdue", "Whether a backup or verification is overdue.")
-            .with_labels(labels, samples(|health| Some(f64::from(health.overdue_by.is_some())))),
+            .with_labels(
+                labels,
+                samples(&states, |health| Some(f64::from(health.overdue_by.is_some()))),
+            ),
         Metric::gauge(
             "swarm_snapshot_upload_failed",
             "Whether the last upload of a cluster snapshot to a backup target failed.",
         )
         .with_labels(["target"], uploads),
     ]
+}
+
+/// Returns a sample for each labeled state for which `value` has one.
+fn samples<'a>(
+    states: &[([&'a str; 2], Health)],
+    value: fn(&Health) -> Option<f64>,
+) -> Vec<([&'a str; 2], f64)> {
+    states.iter().filter_map(|(labels, health)| Some((*labels, value(health)?))).collect()
 }

@@ -28,6 +28,7 @@ impl Check<View> for SnapshotUploads {
             if error.is_empty() {
                 continue;
             }
+
             let object = Object::named("backup target", &target.name);
             let cause = format!("the last upload of a cluster snapshot failed: {error}");
             let remedy =

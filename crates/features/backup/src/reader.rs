@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_access::error::status_cause;
+use swarm_access::error::call_peer;
 use swarm_api::{Backup, BackupRepository, Node};
 use swarm_ca::Credentials;
 use swarm_rpc::ReadBackupsRequest;
 use swarm_rpc::volume_data_client::VolumeDataClient;
+
+use crate::AccessError;
 
 /// Timeout for reading a repository. It includes the key derivation and one request per backup.
 const READ_TIMEOUT: Duration = Duration::from_secs(90);
@@ -19,7 +21,7 @@ pub trait BackupReader: Send + Sync {
         &'a self,
         node: &'a Node,
         repository: BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<Backup>, String>>;
+    ) -> BoxFuture<'a, Result<Vec<Backup>, AccessError>>;
 }
 
 impl BackupReader for Credentials {
@@ -27,17 +29,13 @@ impl BackupReader for Credentials {
         &'a self,
         node: &'a Node,
         repository: BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+    ) -> BoxFuture<'a, Result<Vec<Backup>, AccessError>> {
         Box::pin(async move {
             let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
-            let channel = self.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
-            let mut client = VolumeDataClient::new(channel);
+            let mut client = VolumeDataClient::new(self.peer_channel(addr, &node.id)?);
+
             let request = ReadBackupsRequest { repository: Some(repository) };
-            match tokio::time::timeout(READ_TIMEOUT, client.read_backups(request)).await {
-                Ok(Ok(response)) => Ok(response.into_inner().backups),
-                Ok(Err(status)) => Err(status_cause(&status)),
-                Err(_) => Err(format!("no response within {} s", READ_TIMEOUT.as_secs())),
-            }
+            Ok(call_peer(READ_TIMEOUT, client.read_backups(request)).await?.backups)
         })
     }
 }

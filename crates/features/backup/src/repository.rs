@@ -16,6 +16,7 @@ use crate::BackupReader;
 use crate::target::volume_path;
 use crate::volume_backup;
 
+/// Lists the backups of a volume, which need not exist any longer.
 pub async fn list_backups(
     context: &ControlContext,
     reader: &Arc<dyn BackupReader>,
@@ -24,6 +25,7 @@ pub async fn list_backups(
     let view = context.view().await?;
     let name = lookup::authorized_name(context, &view, &request.volume)?;
     let target = volume_backup::select_target(&view, &name, &request.target)?;
+
     let node = match request.node.as_str() {
         "" => default_node(context, &view, &name)?,
         node => view.resolve::<Node>(node)?,
@@ -38,10 +40,17 @@ fn default_node<'v>(
     view: &'v View,
     name: &str,
 ) -> Result<&'v Node, ApiError> {
-    let volume_node = view.by_name::<Volume>(name).and_then(|v| view.get::<Node>(&v.node_id));
+    if let Some(volume) = view.by_name::<Volume>(name)
+        && let Some(node) = view.get::<Node>(&volume.node_id)
+        && node.is_ready()
+    {
+        return Ok(node);
+    }
+
     let leader = context.managers.members().into_iter().find(|member| member.is_leader);
-    let leader = leader.and_then(|leader| view.get::<Node>(&leader.member.node_id));
-    volume_node.filter(|node| node.is_ready()).or(leader).ok_or_else(ApiError::no_leader)
+    leader
+        .and_then(|leader| view.get::<Node>(&leader.member.node_id))
+        .ok_or_else(ApiError::no_leader)
 }
 
 /// Returns the backups of the volume `name` in `target`, oldest first.
@@ -53,18 +62,21 @@ pub(crate) async fn read(
     name: &str,
 ) -> Result<Vec<Backup>, ApiError> {
     let repository = backup_target::repository(view, target, &volume_path(name)?)?;
-    let result = match node.is_ready() {
-        true => reader.read(node, repository).await,
-        false => Err("the node is not ready".into()),
+    let result = if node.is_ready() {
+        reader.read(node, repository).await
+    } else {
+        Err("the node is not ready".into())
     };
+
     // Clients retry `Unavailable`, which would only delay the error for a wrong password or an unreachable target.
     let backups = result.map_err(|cause| {
         ApiError::Conflict(format!(
             "failed to list the backups of volume {name} in target {target} on node {}: {}",
             node.hostname(),
-            sanitize_error(&cause)
+            sanitize_error(&cause.to_string())
         ))
     })?;
+
     let mut backups: Vec<_> = backups.iter().filter_map(|b| sanitize_backup(b, i64::MAX)).collect();
     backups.sort_by_key(created_at);
     Ok(backups)

@@ -10,7 +10,7 @@ use swarm_spec::backup::InvalidUrl;
 use swarm_volume::job::{Job, JobError, Repository, Retention, Snapshot};
 use swarm_volume::worker::Worker;
 
-use crate::RepositoryClient;
+use crate::{AccessError, RepositoryClient};
 
 /// Failure of an operation on a repository.
 #[derive(Debug, thiserror::Error)]
@@ -45,9 +45,14 @@ impl ProcessClient {
         dir: &Path,
     ) -> Result<(), RepositoryError> {
         let destination = std::path::absolute(dir)?;
-        let job =
-            |repository| Job::Restore { repository, snapshot, destination, min_free_bytes: 0 };
-        self.run(repository, job).await.map(drop)
+        self.run(repository, |repository| Job::Restore {
+            repository,
+            snapshot,
+            destination,
+            min_free_bytes: 0,
+        })
+        .await?;
+        Ok(())
     }
 
     async fn create(
@@ -56,11 +61,14 @@ impl ProcessClient {
         dir: &Path,
     ) -> Result<Backup, RepositoryError> {
         self.run(repository, |repository| Job::Prepare { repository }).await?;
-        let (source, hostname) = (std::path::absolute(dir)?, self.hostname.clone());
+
+        let source = std::path::absolute(dir)?;
+        let hostname = self.hostname.clone();
         let consistency = BackupConsistency::Dump.name().to_owned();
-        let job = |repository| Job::Backup { repository, source, hostname, consistency };
-        let snapshot = self.run(repository, job).await?.pop();
-        snapshot.map(to_backup).ok_or(RepositoryError::NoBackup)
+        let mut snapshots = self
+            .run(repository, |repository| Job::Backup { repository, source, hostname, consistency })
+            .await?;
+        snapshots.pop().map(to_backup).ok_or(RepositoryError::NoBackup)
     }
 
     async fn run(
@@ -78,22 +86,19 @@ impl RepositoryClient for ProcessClient {
         &'a self,
         repository: &'a BackupRepository,
         dir: &'a Path,
-    ) -> BoxFuture<'a, Result<Backup, String>> {
-        Box::pin(
-            async move { self.create(repository, dir).await.map_err(|error| error.to_string()) },
-        )
+    ) -> BoxFuture<'a, Result<Backup, AccessError>> {
+        Box::pin(async move { Ok(self.create(repository, dir).await?) })
     }
 
     fn forget<'a>(
         &'a self,
         repository: &'a BackupRepository,
         keep: u32,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
         Box::pin(async move {
             let retention = Retention { last: keep, ..Retention::default() };
-            let result =
-                self.run(repository, |repository| Job::Forget { repository, retention }).await;
-            result.map(drop).map_err(|error| error.to_string())
+            self.run(repository, |repository| Job::Forget { repository, retention }).await?;
+            Ok(())
         })
     }
 }

@@ -21,6 +21,7 @@ use crate::{repository, volume_backup};
 /// Number of volumes that no service uses at which an operator's restores can no longer create volumes. No quota counts them.
 const MAX_UNUSED_VOLUMES: usize = 16;
 
+/// Starts to restore a backup into its volume, or into the volume `request.to`.
 pub async fn restore(
     context: &ControlContext,
     reader: &Arc<dyn BackupReader>,
@@ -29,7 +30,9 @@ pub async fn restore(
     if request.at.is_some() && !request.backup_id.is_empty() {
         return Err(ApiError::Invalid("specify either a time or a backup ID, not both".into()));
     }
-    let (view, id) = (context.view().await?, operation::new_id(context));
+
+    let view = context.view().await?;
+    let id = operation::new_id(context);
     let source = lookup::authorized_name(context, &view, &request.volume)?;
     let to = if request.to.is_empty() { &source } else { &request.to };
     if let Some(earlier_attempt) = operation::find_response(&view, &id, to) {
@@ -40,9 +43,11 @@ pub async fn restore(
     let volume = prepare_volume(context, &view, to, create_only)?;
     let target = volume_backup::select_target(&view, &source, &request.target)?;
     let node = select_node(&view, &volume, &source, &request.node)?;
+
     let backups = repository::read(&**reader, &view, node, &target, &source).await?;
     let at_source = format!("volume {source} in target {target}");
     let backup_id = &select_backup(&backups, &request).map_err(|e| e.at(&at_source))?.id;
+
     let now = context.clock.now_nanos();
     let operation = VolumeOperation {
         target: target.clone(),
@@ -51,15 +56,18 @@ pub async fn restore(
         create_only,
         ..operation::new(&id, VolumeOperationKind::Restore, &node.id, now)
     };
-    let commit = context.write_idempotent(|tx| {
-        // The state may have changed while the repository was read.
-        lookup::authorized_name(context, tx.view(), &source)?;
-        volume_backup::select_target(tx.view(), &source, &target)?;
-        let volume = prepare_volume(context, tx.view(), to, create_only)?;
-        select_node(tx.view(), &volume, &source, &node.id)?;
-        operation::start(tx, volume, operation.clone(), now)
-    });
-    commit.await?;
+
+    context
+        .write_idempotent(|tx| {
+            // The state may have changed while the repository was read.
+            lookup::authorized_name(context, tx.view(), &source)?;
+            volume_backup::select_target(tx.view(), &source, &target)?;
+            let volume = prepare_volume(context, tx.view(), to, create_only)?;
+            select_node(tx.view(), &volume, &source, &node.id)?;
+            operation::start(tx, volume, operation.clone(), now)
+        })
+        .await?;
+
     operation::respond(context, &id, to)
 }
 
@@ -84,18 +92,26 @@ fn prepare_volume(
     }
 
     operation::ensure_idle(&mut volume, context.clock.now_nanos())?;
+
     let is_created = volume.meta.is_none();
-    let Some(client) = operator::restricted_client(context.client.as_ref()).filter(|_| is_created)
-    else {
-        return Ok(volume);
-    };
+    if is_created && let Some(client) = operator::restricted_client(context.client.as_ref()) {
+        check_unused_volumes(client, view, to)?;
+    }
+    Ok(volume)
+}
+
+/// Rejects the creation of the volume `to` if the operator's stacks have too many unused volumes.
+fn check_unused_volumes(client: &ApiClient, view: &View, to: &str) -> Result<(), ApiError> {
     let users = VolumeUsers::new(view);
-    let is_own = |name: &&str| {
-        client.stacks.is_empty()
-            || client.stacks.iter().any(|s| stack::strip_prefix(name, s).is_some())
-    };
-    let names = view.all::<Volume>().map(Volume::name).filter(is_own);
-    let unused = names.filter(|name| users.of(name).is_empty()).count();
+    let mut unused = 0;
+    for name in view.all::<Volume>().map(Volume::name) {
+        let is_own = client.stacks.is_empty()
+            || client.stacks.iter().any(|stack| stack::strip_prefix(name, stack).is_some());
+        if is_own && users.of(name).is_empty() {
+            unused += 1;
+        }
+    }
+
     if unused >= MAX_UNUSED_VOLUMES {
         return Err(ApiError::Denied(format!(
             "cannot create volume {to}: the stacks of client {} have {unused} volumes that no \
@@ -104,7 +120,7 @@ fn prepare_volume(
             client.name
         )));
     }
-    Ok(volume)
+    Ok(())
 }
 
 /// Returns the node that receives the restored copy. `requested` may be empty.
@@ -114,37 +130,58 @@ fn select_node<'v>(
     source: &str,
     requested: &str,
 ) -> Result<&'v Node, ApiError> {
-    let (users, name) = (VolumeUsers::new(view), volume.name());
+    let name = volume.name();
+    let users = VolumeUsers::new(view);
     let services = users.of(name);
-    // The node of a volume that is not stored yet is known only from that node's own report.
-    let is_owner = |node: &Node| {
-        let mut specs = services.iter().filter_map(|service| service.task_spec());
-        node.id == volume.node_id
-            && (volume.meta.is_some() || specs.all(|spec| meets_constraints(node, spec)))
-    };
-    let check = |node: &Node| match is_owner(node) && node.is_ready() {
-        true => Ok(()),
-        false => check_destination(node, &services),
-    };
+
     if !requested.is_empty() {
         let node = view.resolve::<Node>(requested)?;
-        return check(node).map(|()| node);
+        check_node(node, volume, &services)?;
+        return Ok(node);
     }
-    // A task can run only if all of its volumes are on one node.
-    let related = companions(view, &users, name)?.into_iter().chain(view.by_name::<Volume>(source));
-    let preferred = [volume.node_id.as_str()].into_iter().chain(related.map(future_node));
-    let preferred =
-        preferred.filter_map(|id| view.get::<Node>(id)).find(|node| check(node).is_ok());
-    // Before a stack is deployed, its volumes have no known relation. Selecting the same node for all of them keeps them usable.
-    let load =
-        |node: &&Node| if services.is_empty() { 0 } else { view.tasks_by_node(&node.id).count() };
-    let any = || view.all::<Node>().filter(|node| check(node).is_ok()).min_by_key(load);
-    preferred.or_else(any).ok_or_else(|| {
+
+    // Prefer the volume's own node. Next come the nodes of its companions and of the source volume,
+    // because a task can run only if all of its volumes are on one node.
+    let mut preferred = vec![volume.node_id.as_str()];
+    preferred.extend(companions(view, &users, name)?.into_iter().map(future_node));
+    preferred.extend(view.by_name::<Volume>(source).map(future_node));
+    for id in preferred {
+        if let Some(node) = view.get::<Node>(id)
+            && check_node(node, volume, &services).is_ok()
+        {
+            return Ok(node);
+        }
+    }
+
+    let mut candidates =
+        view.all::<Node>().filter(|node| check_node(node, volume, &services).is_ok());
+    let selected = if services.is_empty() {
+        // Before a stack is deployed, its volumes have no known relation. Selecting the same node
+        // for all of them keeps them usable.
+        candidates.next()
+    } else {
+        candidates.min_by_key(|node| view.tasks_by_node(&node.id).count())
+    };
+    selected.ok_or_else(|| {
         ApiError::Conflict(format!(
             "no node can receive volume {name}: it requires a ready, active node that satisfies \
              the placement and reservations of its services"
         ))
     })
+}
+
+/// Rejects a node that cannot receive the restored copy. The ready node that has the volume is
+/// always accepted, even if it is draining, for example.
+fn check_node(node: &Node, volume: &Volume, services: &[&Service]) -> Result<(), ApiError> {
+    if node.id == volume.node_id && node.is_ready() {
+        // The node of a volume that is not stored yet is known only from that node's own report.
+        let is_stored = volume.meta.is_some();
+        let mut specs = services.iter().filter_map(|service| service.task_spec());
+        if is_stored || specs.all(|spec| meets_constraints(node, spec)) {
+            return Ok(());
+        }
+    }
+    check_destination(node, services)
 }
 
 /// Returns the node that has the volume once its operation, if any, has succeeded.
@@ -159,16 +196,22 @@ fn select_backup<'b>(
 ) -> Result<&'b Backup, ApiError> {
     let prefix = &request.backup_id;
     let latest = request.at.as_ref().map_or(i64::MAX, to_nanos);
-    let is_match = |b: &&Backup| b.id.starts_with(prefix) && repository::created_at(b) <= latest;
-    let mut matches = backups.iter().rev().filter(is_match);
-    let problem = match (matches.next(), &request.at) {
-        (Some(_), _) if !prefix.is_empty() && matches.next().is_some() => {
+    let mut matches = backups
+        .iter()
+        .rev()
+        .filter(|backup| backup.id.starts_with(prefix) && repository::created_at(backup) <= latest);
+
+    if let Some(newest) = matches.next() {
+        if !prefix.is_empty() && matches.next().is_some() {
             return Err(ApiError::Invalid(format!("backup ID {prefix} is ambiguous")));
         }
-        (Some(backup), _) => return Ok(backup),
-        (None, _) if backups.is_empty() => "no backups exist".to_owned(),
-        (None, Some(at)) => format!("no backup was created at or before {at}"),
-        (None, None) => format!("backup {prefix} not found"),
+        return Ok(newest);
+    }
+
+    let problem = match &request.at {
+        _ if backups.is_empty() => "no backups exist".to_owned(),
+        Some(at) => format!("no backup was created at or before {at}"),
+        None => format!("backup {prefix} not found"),
     };
     Err(ApiError::NotFound(problem))
 }

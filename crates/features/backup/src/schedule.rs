@@ -10,7 +10,7 @@ use std::time::Duration;
 use swarm_api::{Node, Service, Volume, id};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
+use swarm_raft_store::{Change, Store, StoreError, View};
 
 /// Minimum interval between checks, which coalesces bursts of changes.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,21 +52,31 @@ async fn check(store: &Store, clock: &Clock) -> Result<Option<Duration>, StoreEr
     let now = clock.now_nanos();
     let plan = plan::compute(&store.view(), now, &mut id::random_id);
     if !plan.volumes.is_empty() {
-        let write =
-            |tx: &mut Transaction| plan.volumes.iter().try_for_each(|v| tx.update(v.clone()));
-        store.transact(now, write).await?;
+        store
+            .transact(now, |tx| {
+                for volume in &plan.volumes {
+                    tx.update(volume.clone())?;
+                }
+                Ok::<_, StoreError>(())
+            })
+            .await?;
     }
-    let delay = |time: i64| Duration::from_nanos(time.saturating_sub(now).try_into().unwrap_or(0));
-    Ok(plan.next_check.map(|time| delay(time).max(MIN_INTERVAL)))
+
+    let Some(next_check) = plan.next_check else { return Ok(None) };
+    let delay = Duration::from_nanos(next_check.saturating_sub(now).try_into().unwrap_or(0));
+    Ok(Some(delay.max(MIN_INTERVAL)))
 }
 
 /// Returns whether a change can affect a schedule or allow a waiting operation to start. Progress reports cannot.
 fn affects_schedules(change: &Change) -> bool {
     if let Some(volume) = change.object::<Volume>() {
-        let state = |v: &Volume| (v.operation.is_some(), v.condition, v.generation);
-        change.old().map(state) != Some(state(volume))
+        change.old::<Volume>().is_none_or(|old| {
+            old.operation.is_some() != volume.operation.is_some()
+                || old.condition != volume.condition
+                || old.generation != volume.generation
+        })
     } else if let Some(node) = change.object::<Node>() {
-        change.old().map(Node::is_ready) != Some(node.is_ready())
+        change.old::<Node>().is_none_or(|old| old.is_ready() != node.is_ready())
     } else {
         change.object::<Service>().is_some()
     }

@@ -18,26 +18,37 @@ use swarm_rpc::SnapshotFile;
 use swarm_spec::backup::CLUSTER_REPOSITORY;
 use tokio::sync::Mutex;
 
+use crate::AccessError;
+
 /// Subdirectory of the snapshot directory that contains the snapshot being uploaded.
 const STAGING_DIR: &str = "upload";
 /// Delay before a failed automatic upload is retried, unless the target's configuration changes.
 const RETRY_DELAY: Duration = Duration::from_secs(300);
 
-/// Access to backup repositories, implemented by the node. Errors are messages for users.
+/// Access to backup repositories, implemented by the node.
 pub trait RepositoryClient: Send + Sync {
     /// Backs up `dir`, and creates the repository first if it does not exist.
     fn back_up<'a>(
         &'a self,
         repository: &'a BackupRepository,
         dir: &'a Path,
-    ) -> BoxFuture<'a, Result<Backup, String>>;
+    ) -> BoxFuture<'a, Result<Backup, AccessError>>;
 
     /// Deletes all but the latest `keep` backups.
     fn forget<'a>(
         &'a self,
         repository: &'a BackupRepository,
         keep: u32,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), AccessError>>;
+}
+
+/// The step of an upload that failed.
+#[derive(Debug, thiserror::Error)]
+enum UploadError {
+    #[error("failed to save the snapshot: {0}")]
+    Save(#[source] AccessError),
+    #[error("saved the snapshot but failed to delete old ones: {source}")]
+    Forget { saved: Backup, source: AccessError },
 }
 
 /// Uploader of one manager's snapshots.
@@ -68,27 +79,35 @@ impl SnapshotUploader {
         let view = self.replica.store().view();
         let repository = backup_target::repository(&view, target, CLUSTER_REPOSITORY)?;
         let (_, keep) = schedule::configured_policy(&view);
-        let backup = self.back_up(view, &repository).await;
-        let result = match &backup {
+
+        let result = match self.back_up(view, &repository).await {
             Ok(backup) => match self.client.forget(&repository, keep).await {
-                Ok(()) => Ok(backup.clone()),
-                Err(error) => {
-                    Err(format!("saved the snapshot but failed to delete old ones: {error}"))
-                }
+                Ok(()) => Ok(backup),
+                Err(source) => Err(UploadError::Forget { saved: backup, source }),
             },
-            Err(error) => Err(format!("failed to save the snapshot: {error}")),
+            Err(error) => Err(UploadError::Save(error)),
         };
-        let error = result.as_ref().err().map_or("", String::as_str);
-        self.record(target, &repository.url, backup.as_ref().ok(), error).await?;
+
+        let saved = match &result {
+            Ok(saved) | Err(UploadError::Forget { saved, .. }) => Some(saved),
+            Err(UploadError::Save(_)) => None,
+        };
+        let error = result.as_ref().err().map(UploadError::to_string).unwrap_or_default();
+        self.record(target, &repository.url, saved, &error).await?;
+
         result.map_err(|error| ApiError::Conflict(format!("backup target {target}: {error}")))
     }
 
-    async fn back_up(&self, view: View, repository: &BackupRepository) -> Result<Backup, String> {
+    async fn back_up(
+        &self,
+        view: View,
+        repository: &BackupRepository,
+    ) -> Result<Backup, AccessError> {
         let dir = self.snapshot_dir.join(STAGING_DIR);
         // A canceled upload leaves its snapshot.
-        remove_dir(dir.clone()).await.map_err(|error| error.to_string())?;
-        let saved = schedule::save_to(&self.replica, &self.clock, view, dir.clone()).await;
-        saved.map_err(|error| error.to_string())?;
+        remove_dir(dir.clone()).await?;
+        schedule::save_to(&self.replica, &self.clock, view, dir.clone()).await?;
+
         let result = self.client.back_up(repository, &dir).await;
         if let Err(error) = remove_dir(dir).await {
             tracing::warn!(%error, "failed to remove the local copy of an uploaded snapshot");
@@ -104,20 +123,26 @@ impl SnapshotUploader {
         backup: Option<&Backup>,
         error: &str,
     ) -> Result<(), ApiError> {
-        let store = self.replica.store();
-        let commit = store.transact(self.clock.now_nanos(), |tx| {
-            let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
-            let mut targets = cluster.backup_targets.iter_mut();
-            let target = targets.find(|target| target.name == name && target.url == url);
-            let Some(target) = target.filter(|t| backup.is_some() || t.snapshot_error != error)
-            else {
-                return Ok(());
-            };
-            target.last_snapshot = backup.cloned().or(target.last_snapshot.take());
-            error.clone_into(&mut target.snapshot_error);
-            Ok(tx.update(cluster)?)
-        });
-        commit.await
+        self.replica
+            .store()
+            .transact(self.clock.now_nanos(), |tx| {
+                let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
+                let mut targets = cluster.backup_targets.iter_mut();
+                let Some(target) = targets.find(|target| target.name == name && target.url == url)
+                else {
+                    return Ok(());
+                };
+                if backup.is_none() && target.snapshot_error == error {
+                    return Ok(());
+                }
+
+                if let Some(backup) = backup {
+                    target.last_snapshot = Some(backup.clone());
+                }
+                error.clone_into(&mut target.snapshot_error);
+                Ok(tx.update(cluster)?)
+            })
+            .await
     }
 }
 
@@ -149,19 +174,21 @@ impl Controller for AutomaticUploads {
             return Jobs::none();
         }
 
-        let job = |target: &BackupTarget| {
-            let repository = backup_target::repository(view, &target.name, CLUSTER_REPOSITORY).ok();
-            (target.name.clone(), UploadSettings { repository, interval })
-        };
-        snapshot_targets(view).map(job).collect()
+        snapshot_targets(view)
+            .map(|target| {
+                let repository =
+                    backup_target::repository(view, &target.name, CLUSTER_REPOSITORY).ok();
+                (target.name.clone(), UploadSettings { repository, interval })
+            })
+            .collect()
     }
 
     async fn run(&self, name: &str, settings: UploadSettings) -> Result<Next, JobError> {
         let next_check = Next::after(POLL_INTERVAL.min(settings.interval));
         let latest = schedule::latest_snapshot(self.0.snapshot_dir.clone()).await;
-        let is_wanted =
-            |target: &BackupTarget| target.name == name && is_due(target, latest.as_ref());
-        if !snapshot_targets(&self.0.replica.store().view()).any(is_wanted) {
+        let is_wanted = snapshot_targets(&self.0.replica.store().view())
+            .any(|target| target.name == name && is_due(target, latest.as_ref()));
+        if !is_wanted {
             return Ok(next_check);
         }
 

@@ -16,24 +16,28 @@ use swarm_spec::volume::{claim, policy};
 /// Maximum number of targets. They are part of the cluster object, which is rewritten on every change.
 const MAX_TARGETS: usize = 32;
 
+/// Creates a target, or replaces it if `request.update` is set.
 pub(crate) async fn set(
     context: &ControlContext,
     request: SetBackupTargetRequest,
 ) -> Result<SetBackupTargetResponse, ApiError> {
-    let missing = || ApiError::Invalid("backup target must be provided".into());
-    let target = request.target.ok_or_else(missing)?;
+    let target =
+        request.target.ok_or_else(|| ApiError::Invalid("backup target must be provided".into()))?;
     validate::target(&target)?;
     let credentials = request.credentials.unwrap_or_default();
-    let write = |tx: &mut Transaction| {
-        let (target, credentials) = (target.clone(), credentials.clone());
-        if request.update {
-            update(tx, target, credentials)
-        } else {
-            create(tx, target, credentials)
-        }
-    };
-    context.write_idempotent(write).await?;
-    Ok(SetBackupTargetResponse { target: Some(find(&context.store.view(), &target.name)?.clone()) })
+
+    context
+        .write_idempotent(|tx| {
+            if request.update {
+                update(tx, target.clone(), credentials.clone())
+            } else {
+                create(tx, target.clone(), credentials.clone())
+            }
+        })
+        .await?;
+
+    let stored = find(&context.store.view(), &target.name)?.clone();
+    Ok(SetBackupTargetResponse { target: Some(stored) })
 }
 
 fn create(
@@ -45,16 +49,15 @@ fn create(
     if find(tx.view(), name).is_ok() {
         return Err(ApiError::AlreadyExists(format!("backup target {name} already exists")));
     }
+
     if stored_cluster(tx.view())?.backup_targets.len() >= MAX_TARGETS {
         return Err(ApiError::Conflict(format!(
             "cannot create backup target {name}: the limit is {MAX_TARGETS} targets"
         )));
     }
-    store(
-        tx,
-        BackupTarget { last_snapshot: None, snapshot_error: String::new(), ..target },
-        credentials,
-    )
+
+    let target = BackupTarget { last_snapshot: None, snapshot_error: String::new(), ..target };
+    store(tx, target, credentials)
 }
 
 fn update(
@@ -63,22 +66,27 @@ fn update(
     mut credentials: BackupCredentials,
 ) -> Result<(), ApiError> {
     let stored = find(tx.view(), &target.name)?;
+
+    // The status describes the uploads to one location.
     let is_same_location = stored.url == target.url;
-    target.last_snapshot = stored.last_snapshot.clone().filter(|_| is_same_location);
+    target.last_snapshot = if is_same_location { stored.last_snapshot.clone() } else { None };
     let keeps_error = is_same_location && target.cluster_snapshots;
     target.snapshot_error = if keeps_error { stored.snapshot_error.clone() } else { String::new() };
-    let keep = |new: &mut String, old: &String| {
-        if new.is_empty() {
-            new.clone_from(old);
-        }
-    };
+
     let old = stored_credentials(tx.view(), &target.name)?;
-    keep(&mut credentials.password, &old.password);
+    keep_if_omitted(&mut credentials.password, &old.password);
     if !validate::is_directory(&target) {
-        keep(&mut credentials.access_key_id, &old.access_key_id);
-        keep(&mut credentials.secret_access_key, &old.secret_access_key);
+        keep_if_omitted(&mut credentials.access_key_id, &old.access_key_id);
+        keep_if_omitted(&mut credentials.secret_access_key, &old.secret_access_key);
     }
+
     store(tx, target, credentials)
+}
+
+fn keep_if_omitted(new: &mut String, old: &str) {
+    if new.is_empty() {
+        old.clone_into(new);
+    }
 }
 
 fn store(
@@ -87,12 +95,11 @@ fn store(
     credentials: BackupCredentials,
 ) -> Result<(), ApiError> {
     validate::credentials(&target, &credentials)?;
+
     let mut cluster = stored_cluster(tx.view())?.clone();
-    cluster
-        .keys
-        .get_or_insert_default()
-        .backup_credentials
-        .insert(target.name.clone(), credentials);
+    let keys = cluster.keys.get_or_insert_default();
+    keys.backup_credentials.insert(target.name.clone(), credentials);
+
     cluster.backup_targets.retain(|other| other.name != target.name);
     cluster.backup_targets.push(target);
     cluster.backup_targets.sort_by(|a, b| a.name.cmp(&b.name));
@@ -104,31 +111,41 @@ pub(crate) async fn remove(
     request: RemoveBackupTargetRequest,
 ) -> Result<RemoveBackupTargetResponse, ApiError> {
     let name = &request.name;
-    let commit = context.write_idempotent(|tx| {
-        find(tx.view(), name)?;
-        check_unused(tx.view(), name)?;
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        cluster.backup_targets.retain(|target| target.name != *name);
-        cluster.keys.get_or_insert_default().backup_credentials.remove(name);
-        Ok(tx.update(cluster)?)
-    });
-    commit.await.map(|_| RemoveBackupTargetResponse {})
+    context
+        .write_idempotent(|tx| {
+            find(tx.view(), name)?;
+            check_unused(tx.view(), name)?;
+
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            cluster.backup_targets.retain(|target| target.name != *name);
+            cluster.keys.get_or_insert_default().backup_credentials.remove(name);
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+    Ok(RemoveBackupTargetResponse {})
 }
 
 fn check_unused(view: &View, name: &str) -> Result<(), ApiError> {
-    let in_use =
-        |user| Err(ApiError::Conflict(format!("backup target {name} is in use by {user}")));
     let uses_target = |spec: &ServiceSpec| referenced_targets(spec).any(|target| target == name);
-    let current = view.all::<Service>().filter(|s| s.spec.as_ref().is_some_and(uses_target));
+    let current =
+        view.all::<Service>().filter(|service| service.spec.as_ref().is_some_and(uses_target));
     let services = in_use::service_names(current, view, uses_target);
     if !services.is_empty() {
-        return in_use(format!("service {}", services.join(", ")));
+        let services = services.join(", ");
+        return Err(ApiError::Conflict(format!(
+            "backup target {name} is in use by service {services}"
+        )));
     }
-    let is_busy = |volume: &&Volume| volume.operation.as_ref().is_some_and(|op| op.target == name);
-    match view.all::<Volume>().find(is_busy) {
-        Some(volume) => in_use(format!("an operation on volume {}", volume.name())),
-        None => Ok(()),
+
+    for volume in view.all::<Volume>() {
+        if volume.operation.as_ref().is_some_and(|operation| operation.target == name) {
+            return Err(ApiError::Conflict(format!(
+                "backup target {name} is in use by an operation on volume {}",
+                volume.name()
+            )));
+        }
     }
+    Ok(())
 }
 
 pub(crate) async fn get_repository(
@@ -154,9 +171,10 @@ pub(crate) struct TargetReferences;
 
 impl WriteCheck for TargetReferences {
     fn check_service(&self, view: &View, service: &Service) -> Result<(), ApiError> {
-        let mut targets = service.spec.iter().flat_map(referenced_targets);
-        let result = targets.try_for_each(|target| find(view, target).map(drop));
-        result.map_err(|error| error.at(&format!("service {}", service.name())))
+        for target in service.spec.iter().flat_map(referenced_targets) {
+            find(view, target).map_err(|error| error.at(&format!("service {}", service.name())))?;
+        }
+        Ok(())
     }
 }
 

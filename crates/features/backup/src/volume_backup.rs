@@ -23,15 +23,22 @@ pub struct DeclaredPolicy<'v> {
 impl<'v> DeclaredPolicy<'v> {
     /// Returns the policy of the first service in `users` that declares one for the volume `name`.
     pub fn find(view: &View, users: &[&'v Service], name: &str) -> Option<Self> {
-        let has_policy = |mount: &Mount| mount.volume_labels.contains_key(policy::TARGET_LABEL);
-        users.iter().find_map(|&service| {
-            claim::named_mounts(service.task_spec()?).find(|mount| has_policy(mount))?;
-            let claims = slot_claims(view, service, name).into_iter().flatten();
-            let mut claims = claims.filter(|claim| claim.name == name);
-            let policy =
-                claims.find_map(|claim| policy::backup(&claim.mount.volume_labels).ok()?)?;
-            Some(Self { service, policy })
-        })
+        for &service in users {
+            // Computing the claims is more expensive than this test.
+            let mut mounts = service.task_spec().into_iter().flat_map(claim::named_mounts);
+            if !mounts.any(|mount| mount.volume_labels.contains_key(policy::TARGET_LABEL)) {
+                continue;
+            }
+
+            for claim in slot_claims(view, service, name).into_iter().flatten() {
+                if claim.name == name
+                    && let Ok(Some(policy)) = policy::backup(&claim.mount.volume_labels)
+                {
+                    return Some(Self { service, policy });
+                }
+            }
+        }
+        None
     }
 
     /// Returns the pre-backup command. It can run in a container of any of the volume's `users` or remaining tasks, so this
@@ -42,34 +49,50 @@ impl<'v> DeclaredPolicy<'v> {
         volume: &Volume,
         users: &[&Service],
     ) -> Result<String, ApiError> {
-        let has_host_access =
-            |s: &Service| s.task_spec().and_then(grant::first_host_access).is_some();
-        let is_protected = |other: &&&Service| {
-            stack_name(**other) != stack_name(self.service) || has_host_access(other)
-        };
         // Only an admin can change a service that has host access.
-        let needs_check = !self.policy.before.is_empty() && !has_host_access(self.service);
-        // A task can outlive its service, or the spec that mounted the volume.
-        let is_protected_task = |task: &&Task| {
-            stack::namespace(task.service_annotations.as_ref()) != stack_name(self.service)
-                || task.spec.as_deref().and_then(grant::first_host_access).is_some()
-        };
-        let service = users.iter().find(is_protected).map(|s| format!("service {}", s.name()));
-        let other = service.or_else(|| {
-            let task = bound_tasks(view, volume).find(is_protected_task)?;
-            Some(format!("task {}", task.slot_name()))
-        });
-        match other.filter(|_| needs_check) {
-            None => Ok(self.policy.before.clone()),
-            Some(other) => Err(ApiError::Conflict(format!(
-                "the pre-backup command of service {} is not allowed, because {other} also \
-                 uses the volume and has host access or belongs to another stack",
+        let needs_check =
+            !self.policy.before.is_empty() && !has_host_access(self.service.task_spec());
+        if needs_check && let Some(other) = self.find_protected_user(view, volume, users) {
+            return Err(ApiError::Conflict(format!(
+                "the pre-backup command of service {} is not allowed, because {other} also uses \
+                 the volume and has host access or belongs to another stack",
                 self.service.name()
-            ))),
+            )));
         }
+        Ok(self.policy.before.clone())
+    }
+
+    /// Describes a service or task that uses the volume, and has host access or belongs to another
+    /// stack than the policy.
+    fn find_protected_user(
+        &self,
+        view: &View,
+        volume: &Volume,
+        users: &[&Service],
+    ) -> Option<String> {
+        let own_stack = stack_name(self.service);
+        for &service in users {
+            if stack_name(service) != own_stack || has_host_access(service.task_spec()) {
+                return Some(format!("service {}", service.name()));
+            }
+        }
+
+        // A task can outlive its service, or the spec that mounted the volume.
+        for task in bound_tasks(view, volume) {
+            let stack = stack::namespace(task.service_annotations.as_ref());
+            if stack != own_stack || has_host_access(task.spec.as_deref()) {
+                return Some(format!("task {}", task.slot_name()));
+            }
+        }
+        None
     }
 }
 
+fn has_host_access(spec: Option<&TaskSpec>) -> bool {
+    spec.and_then(grant::first_host_access).is_some()
+}
+
+/// Starts a backup. The volume's policy supplies the settings that the request omits.
 pub async fn back_up(
     context: &ControlContext,
     request: BackupVolumeRequest,
@@ -77,45 +100,56 @@ pub async fn back_up(
     if request.before.len() > policy::MAX_COMMAND_LEN {
         return Err(ApiError::Invalid(PolicyError::CommandTooLong.to_string()));
     }
-    let (id, now) = (operation::new_id(context), context.clock.now_nanos());
-    let commit = context.write_idempotent(|tx| {
-        let view = tx.view().clone();
-        let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
-        let node = operation::copy_node(&view, &volume)?;
-        let mut operation = operation::new(&id, VolumeOperationKind::Backup, &node.id, now);
-        operation.target = select_target(&view, volume.name(), &request.target)?;
-        operation.before.clone_from(&request.before);
-        let users = VolumeUsers::new(&view).of(volume.name());
-        if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
-            if operation.before.is_empty() {
-                operation.before = declared.command(&view, &volume, &users)?;
+
+    let id = operation::new_id(context);
+    let now = context.clock.now_nanos();
+    context
+        .write_idempotent(|tx| {
+            let view = tx.view().clone();
+            let volume = lookup::managed_or_adopted(context, &view, &request.volume)?;
+            let node = operation::copy_node(&view, &volume)?;
+
+            let mut operation = operation::new(&id, VolumeOperationKind::Backup, &node.id, now);
+            operation.target = select_target(&view, volume.name(), &request.target)?;
+            operation.before.clone_from(&request.before);
+
+            let users = VolumeUsers::new(&view).of(volume.name());
+            if let Some(declared) = DeclaredPolicy::find(&view, &users, volume.name()) {
+                if operation.before.is_empty() {
+                    operation.before = declared.command(&view, &volume, &users)?;
+                }
+                // The retention policy must not delete backups in another target.
+                if declared.policy.target == operation.target {
+                    operation.retention = declared.policy.retention;
+                }
             }
-            // The retention policy must not delete backups in another target.
-            let is_policy_target = declared.policy.target == operation.target;
-            operation.retention = declared.policy.retention.filter(|_| is_policy_target);
-        }
-        operation::start(tx, volume, operation, now)
-    });
-    commit.await?;
+
+            operation::start(tx, volume, operation, now)
+        })
+        .await?;
+
     operation::respond(context, &id, &request.volume)
 }
 
+/// Starts a verification of the volume's backups.
 pub async fn verify(
     context: &ControlContext,
     request: VerifyVolumeRequest,
 ) -> Result<VolumeOperationResponse, ApiError> {
-    let (id, now) = (operation::new_id(context), context.clock.now_nanos());
-    let commit = context.write_idempotent(|tx| {
-        let volume = lookup::managed(context, tx.view(), &request.volume)?;
-        let node = operation::copy_node(tx.view(), &volume)?;
-        let operation = VolumeOperation {
-            target: select_target(tx.view(), volume.name(), &request.target)?,
-            source_volume: volume.name().to_owned(),
-            ..operation::new(&id, VolumeOperationKind::Verify, &node.id, now)
-        };
-        operation::start(tx, volume, operation, now)
-    });
-    commit.await?;
+    let id = operation::new_id(context);
+    let now = context.clock.now_nanos();
+    context
+        .write_idempotent(|tx| {
+            let volume = lookup::managed(context, tx.view(), &request.volume)?;
+            let node = operation::copy_node(tx.view(), &volume)?;
+            let operation = VolumeOperation {
+                target: select_target(tx.view(), volume.name(), &request.target)?,
+                source_volume: volume.name().to_owned(),
+                ..operation::new(&id, VolumeOperationKind::Verify, &node.id, now)
+            };
+            operation::start(tx, volume, operation, now)
+        })
+        .await?;
     operation::respond(context, &id, &request.volume)
 }
 
@@ -129,6 +163,7 @@ pub(crate) fn select_target(view: &View, name: &str, requested: &str) -> Result<
     if let Some(target) = named {
         return Ok(backup_target::find(view, &target)?.name.clone());
     }
+
     let status = view.by_name::<Volume>(name).and_then(|volume| volume.backup.as_ref());
     let last = status.and_then(|status| backup_target::find(view, &status.target).ok());
     match (last, &stored_cluster(view)?.backup_targets[..]) {

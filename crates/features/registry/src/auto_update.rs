@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_access::audit::Recorder;
 use swarm_access::error::ApiError;
-use swarm_api::auto_update::{self, TagVersion};
+use swarm_api::auto_update::{self, AutoUpdateError, TagVersion};
 use swarm_api::object::Stored;
 use swarm_api::sanitize;
 use swarm_api::time::from_nanos;
@@ -18,7 +18,7 @@ use swarm_control::ControlContext;
 use swarm_control::image_query::ImageQuery;
 use swarm_control::service::auto_update::update_image;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Transaction, View};
+use swarm_raft_store::{Change, View};
 use swarm_rpc::audit::OUTCOME_DONE;
 
 /// Maximum duration of one check.
@@ -28,18 +28,28 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Maximum length of a stored error in bytes.
 const MAX_ERROR_LEN: usize = 1000;
 
-/// Read access to image registries. Errors are messages for the user.
+/// Failure of a request to an [`ImageRegistry`]. Its message is shown to users.
+pub type ImageRegistryError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Read access to image registries.
 pub trait ImageRegistry: Send + Sync {
     /// Lists the tags of the image's repository.
-    fn list_tags<'a>(&'a self, image: &'a ImageQuery)
-    -> BoxFuture<'a, Result<Vec<String>, String>>;
+    fn list_tags<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>>;
+
     /// Returns the digest to which the image's tag points, without pulling the manifest if possible.
-    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>>;
+    fn digest<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<String, ImageRegistryError>>;
+
     /// Returns the platforms of an image.
     fn platforms<'a>(
         &'a self,
         image: &'a ImageQuery,
-    ) -> BoxFuture<'a, Result<Vec<Platform>, String>>;
+    ) -> BoxFuture<'a, Result<Vec<Platform>, ImageRegistryError>>;
 }
 
 /// The job that checks one service.
@@ -63,7 +73,11 @@ pub(crate) struct Check {
 impl Check {
     /// Returns `None` if the service has no policy or an update is in progress.
     fn new(service: &Service) -> Option<Self> {
-        let policy = service.auto_update().filter(|_| !service.is_updating())?.clone();
+        if service.is_updating() {
+            return None;
+        }
+
+        let policy = service.auto_update()?.clone();
         let spec = service.spec.as_ref()?;
         let image = auto_update::image(spec).to_owned();
         let query = ImageQuery::for_service(service, &image)?;
@@ -80,6 +94,19 @@ impl Check {
 /// A pinned image reference and its platforms.
 type NewImage = (String, Vec<Platform>);
 
+/// Reason why a check could not determine the newest image.
+#[derive(Debug, thiserror::Error)]
+enum CheckError {
+    #[error(transparent)]
+    Policy(#[from] AutoUpdateError),
+    #[error("{}", sanitize::error_message(.0))]
+    Registry(#[from] ImageRegistryError),
+    #[error("{repository} has no tag in the range {range} that can replace {tag}")]
+    NoTagInRange { repository: String, range: String, tag: String },
+    #[error("timed out waiting for the registry")]
+    TimedOut,
+}
+
 impl Controller for ImageUpdater {
     type Input = Check;
     const NAME: &'static str = "auto-update";
@@ -94,20 +121,20 @@ impl Controller for ImageUpdater {
     }
 
     fn inputs(&self, view: &View) -> Jobs<Check> {
-        view.all::<Service>().filter_map(|s| Some((s.id.clone(), Check::new(s)?))).collect()
+        view.all::<Service>()
+            .filter_map(|service| Some((service.id.clone(), Check::new(service)?)))
+            .collect()
     }
 
     async fn run(&self, id: &str, check: Check) -> Result<Next, JobError> {
         let period = check.policy.period();
-        let find = async || {
-            let found = tokio::time::timeout(CHECK_TIMEOUT, self.find_image(&check)).await;
-            found.unwrap_or_else(|_| Err("timed out waiting for the registry".into()))
-        };
-        let mut found = find().await;
+
+        let mut found = self.find_image_in_time(&check).await;
         if found.is_err() && !self.has_failed(id) {
-            // One failure is not reported.
+            // A brief outage of the registry is not reported: the first failure gets a second
+            // attempt.
             tokio::time::sleep(RETRY_DELAY.min(period / 10)).await;
-            found = find().await;
+            found = self.find_image_in_time(&check).await;
         }
 
         match self.commit(id, &check, found).await {
@@ -123,28 +150,44 @@ impl ImageUpdater {
         self.context.store.view().get::<Service>(id).and_then(Service::auto_update_error).is_some()
     }
 
+    async fn find_image_in_time(&self, check: &Check) -> Result<Option<NewImage>, CheckError> {
+        let found = tokio::time::timeout(CHECK_TIMEOUT, self.find_image(check)).await;
+        found.map_err(|_| CheckError::TimedOut)?
+    }
+
     /// Returns the image to deploy, or `None` if the service is up to date.
-    async fn find_image(&self, check: &Check) -> Result<Option<NewImage>, String> {
+    async fn find_image(&self, check: &Check) -> Result<Option<NewImage>, CheckError> {
         let mut query = check.query.clone();
         let tag = query.reference.tag.get_or_insert_with(|| "latest".into()).clone();
         query.reference.digest = None;
-        let range = check.policy.range().map_err(|error| error.to_string())?;
-        if let (Some(range), Some(current)) = (range, TagVersion::parse(&tag)) {
+
+        // With a version range, the tag itself can change. Otherwise, only its digest can.
+        if let Some(range) = check.policy.range()?
+            && let Some(current) = TagVersion::parse(&tag)
+        {
             let tags = self.registry.list_tags(&query).await?;
-            let newest = range.select(&current, &tags).ok_or_else(|| {
-                let (name, range) = (query.reference.familiar_name(), &check.policy.semver);
-                format!("{name} has no tag in the range {range} that can replace {tag}")
-            })?;
+            let Some(newest) = range.select(&current, &tags) else {
+                return Err(CheckError::NoTagInRange {
+                    repository: query.reference.familiar_name(),
+                    range: check.policy.semver.clone(),
+                    tag: tag.clone(),
+                });
+            };
             query.reference.tag = Some(newest.to_owned());
         }
-        query.reference = query.reference.pinned(&self.registry.digest(&query).await?);
+
+        let digest = self.registry.digest(&query).await?;
+        query.reference = query.reference.pinned(&digest);
+
         let image = query.reference.familiar();
-        if query.reference == check.query.reference
-            || check.rolled_back_image == Some(image.clone())
-        {
+        let is_deployed = query.reference == check.query.reference;
+        let was_rolled_back = check.rolled_back_image.as_ref() == Some(&image);
+        if is_deployed || was_rolled_back {
             return Ok(None);
         }
-        Ok(Some((image, self.registry.platforms(&query).await?)))
+
+        let platforms = self.registry.platforms(&query).await?;
+        Ok(Some((image, platforms)))
     }
 
     /// Stores the result of a check, unless the service changed in the meantime.
@@ -152,40 +195,48 @@ impl ImageUpdater {
         &self,
         id: &str,
         check: &Check,
-        found: Result<Option<NewImage>, String>,
+        found: Result<Option<NewImage>, CheckError>,
     ) -> Result<(), ApiError> {
         let (image, platforms) = match found {
             Ok(Some(new_image)) => new_image,
-            other => return self.store_error(id, check, other.err().unwrap_or_default(), "").await,
+            Ok(None) => return self.store_error(id, check, String::new(), "").await,
+            Err(error) => return self.store_error(id, check, error.to_string(), "").await,
         };
-        let write = |tx: &mut Transaction| -> Result<Option<String>, ApiError> {
+
+        let write = self.context.write(|tx| {
             let Some(service) = check.unchanged_service(tx.view(), id) else { return Ok(None) };
-            let (name, now) = (service.name().to_owned(), self.context.clock.now_nanos());
+            let name = service.name().to_owned();
+            let now = self.context.clock.now_nanos();
             let updated =
                 update_image(&self.context, tx.view(), service, &image, platforms.clone(), now)?;
             tx.update(updated)?;
-            Ok(Some(format!("service {name} to {image}")))
-        };
-        let updated = match self.context.write(write).await {
-            Err(ApiError::Untrusted(_, violation)) => {
-                return self.store_error(id, check, violation.to_string(), &image).await;
+            Ok(Some(name))
+        });
+        match write.await {
+            Ok(Some(name)) => {
+                self.audit(&name, &image);
+                Ok(())
             }
-            result => result?,
-        };
-        if let Some(object) = updated {
-            let view = self.context.store.view();
-            let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
-            self.recorder.record(AuditEvent {
-                timestamp: Some(from_nanos(self.context.clock.now_nanos())),
-                user: "system:auto-update".into(),
-                action: "update_service".into(),
-                object,
-                outcome: OUTCOME_DONE.into(),
-                node: node.into(),
-                ..AuditEvent::default()
-            });
+            Ok(None) => Ok(()),
+            Err(ApiError::Untrusted(_, violation)) => {
+                self.store_error(id, check, violation.to_string(), &image).await
+            }
+            Err(error) => Err(error),
         }
-        Ok(())
+    }
+
+    fn audit(&self, service_name: &str, image: &str) {
+        let view = self.context.store.view();
+        let node = view.get::<Node>(&self.node_id).map_or(&*self.node_id, Node::trusted_name);
+        self.recorder.record(AuditEvent {
+            timestamp: Some(from_nanos(self.context.clock.now_nanos())),
+            user: "system:auto-update".into(),
+            action: "update_service".into(),
+            object: format!("service {service_name} to {image}"),
+            outcome: OUTCOME_DONE.into(),
+            node: node.into(),
+            ..AuditEvent::default()
+        });
     }
 
     /// Stores the error of a check, which is empty after a success, and the image that the trust policy rejected.
@@ -197,7 +248,8 @@ impl ImageUpdater {
         rejected_image: &str,
     ) -> Result<(), ApiError> {
         sanitize::truncate_middle(&mut error, MAX_ERROR_LEN);
-        let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+
+        let write = self.context.store.transact(self.context.clock.now_nanos(), |tx| {
             let Some(mut service) = check.unchanged_service(tx.view(), id) else { return Ok(()) };
             let status = service.auto_update_status.get_or_insert_default();
             if status.error != error || status.rejected_image != rejected_image {
@@ -206,7 +258,7 @@ impl ImageUpdater {
                 tx.update(service)?;
             }
             Ok(())
-        };
-        self.context.store.transact(self.context.clock.now_nanos(), write).await
+        });
+        write.await
     }
 }

@@ -29,6 +29,7 @@ pub async fn remove(
     let view = context.view().await?;
     let storage = Storage::connect(context, &view)?;
     let image = parse_name(&request.image, hosts(stored_cluster(&view)?))?;
+
     let request =
         RemoveStoredImageRequest { storage: Some(storage.request(&view)), image: Some(image) };
     storage.wait(storage.client().remove_image(request)).await
@@ -49,17 +50,23 @@ fn hosts(cluster: &Cluster) -> &[String] {
 
 /// Parses the name of an image in the cluster registry, with or without one of its `hosts`.
 pub(crate) fn parse_name(text: &str, hosts: &[String]) -> Result<RegistryImageName, ApiError> {
-    let parse = |text: &str| ImageRef::parse(text).map_err(|e| ApiError::Invalid(e.to_string()));
-    let mut image = parse(text)?;
-    if !hosts.contains(&image.registry) {
-        let host = hosts.first().map_or("", String::as_str);
-        if image.registry.contains(':') {
-            let message = format!("{text} is not in the cluster registry, which is at {host}");
-            return Err(ApiError::Invalid(message));
-        }
-        image = parse(&format!("{host}/{text}"))?;
+    let image = parse_reference(text)?;
+    if hosts.contains(&image.registry) {
+        return Ok(to_name(image));
     }
-    Ok(to_name(image))
+
+    // The hosts of the cluster registry have a port, so the text names another host only if it has
+    // one too. Otherwise, all of it is a repository and a tag.
+    let host = hosts.first().map_or("", String::as_str);
+    if image.registry.contains(':') {
+        let message = format!("{text} is not in the cluster registry, which is at {host}");
+        return Err(ApiError::Invalid(message));
+    }
+    parse_reference(&format!("{host}/{text}")).map(to_name)
+}
+
+fn parse_reference(text: &str) -> Result<ImageRef, ApiError> {
+    ImageRef::parse(text).map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
 fn to_name(image: ImageRef) -> RegistryImageName {

@@ -35,6 +35,7 @@ pub async fn create(
     let options = request.options.unwrap_or_default();
     let spec = service_spec::build(REGISTRY_NAME, &options)?;
     validate_names(&request.names)?;
+
     let host = hosts::with_port(hosts::LOOPBACK_NAMES[0], options.port);
     let registry = ClusterRegistry {
         hosts: vec![host.clone()],
@@ -43,6 +44,7 @@ pub async fn create(
     };
     let state =
         RegistryState { spec: Some(spec), extra_names: request.names, ..RegistryState::default() };
+
     let commit = context.write_idempotent(|tx| {
         reject_existing(tx.view())?;
         let mut cluster = stored_cluster(tx.view())?.clone();
@@ -50,6 +52,7 @@ pub async fn create(
         Instance::create(context, tx, cluster, REGISTRY_NAME, state.clone())
     });
     commit.await?;
+
     let service_id = context.store.view().resolve::<Service>(REGISTRY_NAME)?.id.clone();
     Ok(CreateRegistryResponse { service_id })
 }
@@ -85,6 +88,7 @@ fn validate_names(names: &[String]) -> Result<(), ApiError> {
         let message = format!("a registry can have at most {MAX_EXTRA_NAMES} additional hostnames");
         return Err(ApiError::Invalid(message));
     }
+
     match names.iter().find(|name| !hosts::is_valid_name(name)) {
         Some(name) => Err(ApiError::Invalid(format!(
             "invalid registry hostname {name:?}: expected a DNS name or an IP address, without a \

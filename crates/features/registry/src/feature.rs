@@ -25,6 +25,7 @@ pub struct Registry {
 }
 
 impl Registry {
+    /// Creates the feature. Automatic updates look for new images through `images`.
     pub fn new(env: &Environment, images: Arc<dyn ImageRegistry>) -> Self {
         Self { images, recorder: env.audit_recorder.clone(), node_id: env.node_id.clone() }
     }

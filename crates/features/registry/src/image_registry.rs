@@ -3,11 +3,10 @@
 use futures::future::BoxFuture;
 use swarm_agent::images::registry_client::RegistryClient;
 use swarm_api::Platform;
-use swarm_api::sanitize::error_message;
 use swarm_control::image_query::ImageQuery;
 use swarm_engine::Engine;
 
-use crate::ImageRegistry;
+use crate::{ImageRegistry, ImageRegistryError};
 
 /// Implementation of [`ImageRegistry`] that uses the engine's image store.
 pub struct EngineRegistry(pub Engine);
@@ -23,24 +22,21 @@ impl ImageRegistry for EngineRegistry {
     fn list_tags<'a>(
         &'a self,
         image: &'a ImageQuery,
-    ) -> BoxFuture<'a, Result<Vec<String>, String>> {
-        Box::pin(async move {
-            self.client(image).list_tags().await.map_err(|error| error_message(&error))
-        })
+    ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>> {
+        Box::pin(async move { Ok(self.client(image).list_tags().await?) })
     }
 
-    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>> {
-        Box::pin(
-            async move { self.client(image).digest().await.map_err(|error| error_message(&error)) },
-        )
+    fn digest<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<String, ImageRegistryError>> {
+        Box::pin(async move { Ok(self.client(image).digest().await?) })
     }
 
     fn platforms<'a>(
         &'a self,
         image: &'a ImageQuery,
-    ) -> BoxFuture<'a, Result<Vec<Platform>, String>> {
-        Box::pin(async move {
-            self.client(image).platforms().await.map_err(|error| error_message(&error))
-        })
+    ) -> BoxFuture<'a, Result<Vec<Platform>, ImageRegistryError>> {
+        Box::pin(async move { Ok(self.client(image).platforms().await?) })
     }
 }

@@ -16,6 +16,6 @@ pub mod storage_service;
 #[cfg(test)]
 mod tests;
 
-pub use auto_update::ImageRegistry;
+pub use auto_update::{ImageRegistry, ImageRegistryError};
 pub use feature::Registry;
 pub use image_registry::EngineRegistry;

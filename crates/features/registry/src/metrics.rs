@@ -17,8 +17,11 @@ pub(crate) fn collect(view: &View) -> Vec<Metric> {
 }
 
 fn auto_updates(view: &View) -> Metric {
-    let services = exported::<Service>(view).into_iter().filter(|s| s.auto_update().is_some());
-    let checks = services.map(|s| ([s.name()], f64::from(s.auto_update_error().is_some())));
+    let checks = exported::<Service>(view)
+        .into_iter()
+        .filter(|service| service.auto_update().is_some())
+        .map(|service| ([service.name()], f64::from(service.auto_update_error().is_some())));
+
     Metric::gauge(
         "swarm_service_auto_update_failed",
         "Whether the last check for a new image failed.",
@@ -35,29 +38,28 @@ fn certificate_expiry(seconds: Option<i64>) -> Metric {
 
 /// Returns the metrics for the `last` garbage collection. They have no samples before the first one.
 fn garbage_collection(last: Option<&RegistryCollection>) -> Vec<Metric> {
-    let gauge = |name, help, value: fn(&RegistryCollection) -> f64| {
-        Metric::gauge(name, help).with_optional_value(last.map(value))
-    };
     vec![
-        gauge(
+        Metric::gauge(
             "swarm_registry_stored_bytes",
             "Size of the cluster registry after the last successful garbage collection.",
-            |last| last.stored_bytes as f64,
-        ),
-        gauge(
+        )
+        .with_optional_value(last.map(|last| last.stored_bytes as f64)),
+        Metric::gauge(
             "swarm_registry_gc_freed_bytes",
             "Space that the last successful garbage collection of the registry freed.",
-            |last| last.freed_bytes as f64,
-        ),
-        gauge(
+        )
+        .with_optional_value(last.map(|last| last.freed_bytes as f64)),
+        Metric::gauge(
             "swarm_registry_gc_timestamp_seconds",
             "Time of the last garbage collection of the registry.",
-            |last| last.finished_at.map_or(0.0, |time| time.seconds as f64),
+        )
+        .with_optional_value(
+            last.map(|last| last.finished_at.map_or(0.0, |time| time.seconds as f64)),
         ),
-        gauge(
+        Metric::gauge(
             "swarm_registry_gc_failed",
             "Whether the last garbage collection of the registry failed.",
-            |last| f64::from(!last.error.is_empty()),
-        ),
+        )
+        .with_optional_value(last.map(|last| f64::from(!last.error.is_empty()))),
     ]
 }

@@ -70,6 +70,7 @@ fn check_instances(
             let cause = format!("service {REGISTRY_NAME} does not exist");
             report.add(&REGISTRY_MISSING, Object::only("registry"), cause, remedy);
         }
+
         if expires_at.is_some_and(|at| at < now + nanos(EXPIRY_WARNING)) {
             let cause = "the certificate has expired or expires within 30 days";
             report.add(&REGISTRY_CERTIFICATE_EXPIRING, Object::only("registry"), cause, SEE_LOG);

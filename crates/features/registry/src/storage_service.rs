@@ -36,7 +36,8 @@ pub fn server(
     engine: Engine,
     session: watch::Receiver<SessionState>,
 ) -> RegistryStorageServer<RegistryStorageService> {
-    let (listings, changes) = (Arc::new(Semaphore::new(MAX_LISTINGS)), Arc::new(Semaphore::new(1)));
+    let listings = Arc::new(Semaphore::new(MAX_LISTINGS));
+    let changes = Arc::new(Semaphore::new(1));
     RegistryStorageServer::new(RegistryStorageService { engine, session, listings, changes })
         .max_decoding_message_size(MAX_STORAGE_MESSAGE_SIZE)
 }
@@ -56,19 +57,18 @@ impl RegistryStorageService {
 
     /// Returns the source and subpath of the mount in which a running task stores its images.
     fn find_mount(&self, task_id: &str) -> Result<(PathBuf, PathBuf), Status> {
-        let is_task = |container: &ContainerState| {
-            let id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-            container.pid.is_some() && id.is_some_and(|id| id == task_id)
-        };
-        let container = self.engine.list().into_iter().find(is_task);
         let container =
-            container.ok_or_else(|| Status::aborted("the registry task has stopped"))?;
-        let mut mounts = container.mounts().into_iter().filter(|m| m.source.is_absolute());
-        let listed = mounts.find(|listed| listed.mount.target == Path::new(STORAGE_PATH));
-        let listed = listed.ok_or_else(|| {
-            Status::aborted(format!("no volume or directory is mounted at {STORAGE_PATH}"))
-        })?;
-        Ok((listed.source, listed.mount.options.subpath))
+            self.engine.list().into_iter().find(|container| runs_task(container, task_id));
+        let Some(container) = container else {
+            return Err(Status::aborted("the registry task has stopped"));
+        };
+
+        for listed in container.mounts() {
+            if listed.source.is_absolute() && listed.mount.target == Path::new(STORAGE_PATH) {
+                return Ok((listed.source, listed.mount.options.subpath));
+            }
+        }
+        Err(Status::aborted(format!("no volume or directory is mounted at {STORAGE_PATH}")))
     }
 
     /// Runs `operation` to completion with one of `permits`, even if the request is canceled.
@@ -80,6 +80,7 @@ impl RegistryStorageService {
     ) -> Result<Response<T>, Status> {
         let permit = permits.clone().acquire_owned().await;
         let (path, subpath) = self.find_mount(&request.task_id)?;
+
         let result = spawn_blocking(move || {
             let _until_finished = permit;
             operation(&Storage::open(&path, &subpath, request.uses)?)
@@ -122,6 +123,11 @@ impl RegistryStorage for RegistryStorageService {
         let sweep = |storage: &Storage| storage.sweep(SystemTime::now());
         self.run(&self.changes, self.authorize(request)?, sweep).await
     }
+}
+
+fn runs_task(container: &ContainerState, task_id: &str) -> bool {
+    let label = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+    container.pid.is_some() && label.is_some_and(|id| id == task_id)
 }
 
 fn to_status(error: &StorageError) -> Status {

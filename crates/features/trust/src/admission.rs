@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 pub(crate) use review::Review;
 
+use crate::vulnerability::InventoryError;
 use swarm_control::image_query::ImageQuery;
 
 /// Maximum time to verify the signatures of one image.
@@ -40,8 +41,11 @@ pub trait ImageVerifier: Send + Sync {
 
 /// Source of vulnerability scan results.
 pub(crate) trait ScanVerdicts: Send + Sync {
-    /// Returns the current result for an image with a digest, and scans it if necessary. Errors are messages for the user.
-    fn verdict<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<ScanVerdict, String>>;
+    /// Returns the current result for an image with a digest, and scans it if necessary.
+    fn verdict<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<ScanVerdict, InventoryError>>;
 
     /// Returns the latest result for an image digest without scanning.
     fn cached_verdict(&self, _digest: &str) -> Option<ScanVerdict> {
@@ -80,12 +84,15 @@ impl Admission {
     ) -> ImageEvidence {
         let name = image.reference.familiar();
         let Some(rule) = evaluator.rule_for(&name) else { return ImageEvidence::default() };
+
         let without_scan = TrustRule { max_severity: None, ..rule.clone() };
         let has_trusted_origin = |evidence: &ImageEvidence| {
             !evidence.digest.is_empty()
                 && evaluator.rule_violation(&without_scan, &name, Some(evidence)).is_none()
         };
-        let known = known.filter(|e| e.verified_at.is_some() && has_trusted_origin(e));
+
+        // Earlier evidence counts only for a digest, because a tag may have moved.
+        let known = known.filter(|known| known.verified_at.is_some() && has_trusted_origin(known));
         let mut evidence = match (&image.reference.digest, known) {
             (Some(_), Some(known)) => {
                 ImageEvidence { scan: None, problems: Vec::new(), ..known.clone() }
@@ -96,37 +103,59 @@ impl Admission {
             }
             _ => self.verify(image, evaluator.policy).await,
         };
+
+        // A scan is expensive, and pointless for an image that is rejected anyway.
         if has_trusted_origin(&evidence) {
             evidence.problems.clear();
             if rule.max_severity.is_some() {
                 self.add_scan(image, &mut evidence).await;
             }
         }
+
         evidence.problems.truncate(MAX_PROBLEMS);
-        evidence.problems.iter_mut().for_each(|p| sanitize::truncate_middle(p, MAX_PROBLEM_LEN));
+        for problem in &mut evidence.problems {
+            sanitize::truncate_middle(problem, MAX_PROBLEM_LEN);
+        }
         evidence
     }
 
     /// Returns the violations of a service according to the latest scans, which may be newer than its stored evidence.
     pub fn current_violations(&self, policy: &Evaluator<'_>, service: &Service) -> Vec<Violation> {
-        let violation = |image: &str| {
-            let rule = policy.rule_for(image)?;
-            if !image.contains('@') {
-                return policy.service_violation(service, image);
-            }
-            let stored = service.image_evidence.get(image);
-            let rescanned = image.split_once('@').and_then(|(_, digest)| {
-                let scan = Some(self.scans.as_ref()?.cached_verdict(digest)?);
-                let unsigned = || ImageEvidence { digest: digest.into(), ..Default::default() };
-                let only_scan =
-                    !TrustRule { max_severity: None, ..rule.clone() }.requires_evidence();
-                let known = stored.cloned().or_else(|| only_scan.then(unsigned));
-                known.map(|known| ImageEvidence { scan, ..known })
-            });
-            policy.rule_violation(rule, image, rescanned.as_ref().or(stored))
+        let Some(container) = service.spec.as_ref().and_then(|spec| spec.container()) else {
+            return Vec::new();
         };
-        let containers = service.spec.iter().filter_map(|spec| spec.container());
-        containers.flat_map(|container| container.images()).filter_map(violation).collect()
+        container
+            .images()
+            .filter_map(|image| self.current_violation(policy, service, image))
+            .collect()
+    }
+
+    fn current_violation(
+        &self,
+        policy: &Evaluator<'_>,
+        service: &Service,
+        image: &str,
+    ) -> Option<Violation> {
+        let rule = policy.rule_for(image)?;
+        let Some((_, digest)) = image.split_once('@') else {
+            return policy.service_violation(service, image);
+        };
+
+        // The service has no evidence if it was deployed before the rule was added. For a rule that
+        // requires nothing but a scan, the latest scan is still sufficient.
+        let mut evidence = service.image_evidence.get(image).cloned();
+        if let Some(scan) = self.scans.as_ref().and_then(|scans| scans.cached_verdict(digest)) {
+            let requires_origin =
+                TrustRule { max_severity: None, ..rule.clone() }.requires_evidence();
+            if evidence.is_none() && !requires_origin {
+                evidence = Some(ImageEvidence { digest: digest.into(), ..Default::default() });
+            }
+            if let Some(evidence) = &mut evidence {
+                evidence.scan = Some(scan);
+            }
+        }
+
+        policy.rule_violation(rule, image, evidence.as_ref())
     }
 
     /// Returns the violations in the requests that this manager has handled.
@@ -148,14 +177,15 @@ impl Admission {
     }
 
     async fn add_scan(&self, image: &ImageQuery, evidence: &mut ImageEvidence) {
-        let reference = image.reference.pinned(&evidence.digest);
-        let verdict = match &self.scans {
-            Some(scans) => scans.verdict(&ImageQuery { reference, ..image.clone() }).await,
-            None => Err("this manager has no scanner".to_owned()),
+        let Some(scans) = &self.scans else {
+            evidence.problems.push("this manager has no scanner".to_owned());
+            return;
         };
-        match verdict {
+
+        let reference = image.reference.pinned(&evidence.digest);
+        match scans.verdict(&ImageQuery { reference, ..image.clone() }).await {
             Ok(verdict) => evidence.scan = Some(verdict),
-            Err(problem) => evidence.problems.push(problem),
+            Err(error) => evidence.problems.push(error.to_string()),
         }
     }
 }

@@ -109,10 +109,11 @@ impl Controller for FileReplication {
 
 impl FileReplication {
     async fn sync_scanner(&self, config: &ScannerConfig) -> Result<Next, Status> {
-        self.scanner.host.remove_unused(config).await.map_err(Status::internal)?;
+        self.scanner.host.remove_unused(config).await.map_err(internal)?;
         let stored = self.list(FileSet::Scanner).await?.names;
         let missing: Vec<_> = config.files().filter(|f| !stored.contains(&f.digest)).collect();
 
+        // One file that is unavailable must not hold up the others.
         let mut result = Ok(());
         for file in missing {
             result = result.and(self.copy_from_any(&file.digest).await);
@@ -124,8 +125,13 @@ impl FileReplication {
     async fn copy_from_any(&self, digest: &str) -> Result<(), Status> {
         let mut result = Err(Status::not_found(format!("no other manager has {digest}")));
         for member in self.scanner.members() {
-            if member.node_id != self.scanner.node_id && result.is_err() {
-                result = self.copy(&member, FileSet::Scanner, digest).await;
+            if member.node_id == self.scanner.node_id {
+                continue;
+            }
+
+            result = self.copy(&member, FileSet::Scanner, digest).await;
+            if result.is_ok() {
+                break;
             }
         }
         result
@@ -154,7 +160,7 @@ impl FileReplication {
     /// Copies the leader's results, and then waits until it has new ones.
     async fn sync_results(&self, leader: &Member) -> Result<(), Status> {
         let (offered, mut updates) = self.scanner.watch(leader, FileSet::ScanResults).await?;
-        for name in self.inventory.prepare_copy(&offered).await.map_err(Status::internal)? {
+        for name in self.inventory.prepare_copy(&offered).await.map_err(internal)? {
             match self.copy(leader, FileSet::ScanResults, &name).await {
                 // A newer file has superseded it.
                 Err(status) if status.code() == Code::NotFound => {}
@@ -171,11 +177,9 @@ impl FileReplication {
     async fn copy(&self, source: &Member, set: FileSet, name: &str) -> Result<(), Status> {
         let data = self.scanner.fetch(source, set, name).await?;
         match set {
-            FileSet::ScanResults => {
-                self.inventory.store_copy(name, data).await.map_err(Status::internal)
-            }
+            FileSet::ScanResults => self.inventory.store_copy(name, data).await.map_err(internal),
             FileSet::Scanner => {
-                let stored = self.scanner.host.store_file(data).await.map_err(Status::internal)?;
+                let stored = self.scanner.host.store_file(data).await.map_err(internal)?;
                 if stored.digest != name {
                     let message = format!("the copy of {name} on {} is corrupt", source.node_id);
                     return Err(Status::data_loss(message));
@@ -187,10 +191,10 @@ impl FileReplication {
 
     async fn list(&self, set: FileSet) -> Result<WatchFilesResponse, Status> {
         let names = match set {
-            FileSet::Scanner => self.scanner.host.list_files().await,
-            FileSet::ScanResults => self.inventory.list_files().await,
+            FileSet::Scanner => self.scanner.host.list_files().await.map_err(internal)?,
+            FileSet::ScanResults => self.inventory.list_files().await.map_err(internal)?,
         };
-        Ok(WatchFilesResponse { names: names.map_err(Status::internal)? })
+        Ok(WatchFilesResponse { names })
     }
 }
 
@@ -204,12 +208,17 @@ impl ClusterScanner {
         let members = self.members();
         let requests: Vec<_> = members.iter().map(|member| self.files_of(member)).collect();
         let lists = join_all(requests).await;
-        let status = |(member, stored): (&Member, Option<Vec<String>>)| ScannerReplicaStatus {
-            hostname: view.get::<Node>(&member.node_id).map_or("", Node::hostname).to_owned(),
-            is_reachable: stored.is_some(),
-            is_complete: stored.is_some_and(|s| config.files().all(|f| s.contains(&f.digest))),
-        };
-        let mut statuses: Vec<_> = members.iter().zip(lists).map(status).collect();
+
+        let mut statuses = Vec::new();
+        for (member, stored) in members.iter().zip(lists) {
+            statuses.push(ScannerReplicaStatus {
+                hostname: view.get::<Node>(&member.node_id).map_or("", Node::hostname).to_owned(),
+                is_reachable: stored.is_some(),
+                is_complete: stored.is_some_and(|digests| {
+                    config.files().all(|file| digests.contains(&file.digest))
+                }),
+            });
+        }
         statuses.sort_by(|a, b| a.hostname.cmp(&b.hostname));
         statuses
     }
@@ -255,11 +264,16 @@ impl ClusterScanner {
     }
 
     fn client(&self, member: &Member) -> Result<FileReplicaClient<Channel>, Status> {
-        let unconnected = || Status::unavailable("this manager cannot contact other managers");
-        let peers = self.peers.as_ref().ok_or_else(unconnected)?;
+        let Some(peers) = &self.peers else {
+            return Err(Status::unavailable("this manager cannot contact other managers"));
+        };
         let channel = peers.channel(member).map_err(|e| Status::unavailable(e.to_string()))?;
         Ok(FileReplicaClient::new(channel).max_decoding_message_size(MAX_LIST_SIZE))
     }
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
 }
 
 fn timed_out(member: &Member) -> Status {
@@ -307,10 +321,13 @@ impl FileReplica for FileReplication {
                 let file = ScannerFile { digest: request.name, ..ScannerFile::default() };
                 self.scanner.host.open_file(&file).await
             }
-            FileSet::ScanResults => self.inventory.open_file(&request.name).await,
+            FileSet::ScanResults => {
+                self.inventory.open_file(&request.name).await.map_err(Into::into)
+            }
         };
 
-        let chunks = data.map_err(Status::not_found)?.map_ok(|data| ScannerChunk { data });
+        let data = data.map_err(|error| Status::not_found(error.to_string()))?;
+        let chunks = data.map_ok(|data| ScannerChunk { data });
         Ok(Response::new(chunks.map_err(Status::from).boxed()))
     }
 }

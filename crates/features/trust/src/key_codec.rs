@@ -14,14 +14,17 @@ pub struct KeyMaterial {
     pub private_key_pem: Option<String>,
 }
 
-/// Source of keys. Errors are messages for the user.
+/// The error of an implementation of [`KeyCodec`]. Its message is shown to the user.
+pub type KeyCodecError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Source of keys.
 pub trait KeyCodec: Send + Sync {
     /// Generates a key pair.
-    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, String>>;
+    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, KeyCodecError>>;
 
     /// Decodes a public or private key.
-    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, String>>;
+    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, KeyCodecError>>;
 
     /// Validates a Sigstore `trusted_root.json`, which contains the keys for keyless signatures.
-    fn validate_trusted_root(&self, json: &[u8]) -> Result<(), String>;
+    fn validate_trusted_root(&self, json: &[u8]) -> Result<(), KeyCodecError>;
 }

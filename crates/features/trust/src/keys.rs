@@ -11,6 +11,7 @@ use swarm_rpc::prelude::*;
 
 use crate::{KeyCodec, KeyMaterial};
 
+/// Imports the key file in the request, or generates a key pair if there is none.
 pub async fn create(
     context: &ControlContext,
     codec: &Arc<dyn KeyCodec>,
@@ -19,23 +20,28 @@ pub async fn create(
     name::validate_secret_or_config(&request.name)
         .map_err(|error| ApiError::Invalid(format!("key: {error}")))?;
     let material = obtain_material(&**codec, request.file.take()).await?;
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let keys = &mut cluster.trust_policy.get_or_insert_default().keys;
-        let created_at = Some(time::timestamp(context.clock.now()));
-        keys.push(TrustKey { created_at, ..new_key(keys, &request, &material)? });
-        keys.sort_by(|a, b| a.name.cmp(&b.name));
-        if let Some(pem) = &material.private_key_pem {
-            let private_keys = &mut cluster.keys.get_or_insert_default().signing_keys;
-            private_keys.insert(material.fingerprint.clone(), pem.clone());
-        }
-        Ok(tx.update(cluster)?)
-    });
-    commit.await?;
+
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let keys = &mut cluster.trust_policy.get_or_insert_default().keys;
+            let created_at = Some(time::timestamp(context.clock.now()));
+            keys.push(TrustKey { created_at, ..new_key(keys, &request, &material)? });
+            keys.sort_by(|a, b| a.name.cmp(&b.name));
+
+            if let Some(pem) = &material.private_key_pem {
+                let private_keys = &mut cluster.keys.get_or_insert_default().signing_keys;
+                private_keys.insert(material.fingerprint.clone(), pem.clone());
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+
     // A rule may already name the key. A node that does not confirm receives it with its next session.
     if context.store.view().cluster().is_some_and(|cluster| cluster.trust_evaluator().is_some()) {
         crate::policy::nodes::await_policy(context).await;
     }
+
     let key = find_key(stored_keys(&context.store.view()), &request.name)?.clone();
     Ok(CreateTrustKeyResponse { key: Some(key) })
 }
@@ -48,22 +54,28 @@ pub async fn list(
     Ok(ListTrustKeysResponse { keys: policy.keys, rules: policy.rules })
 }
 
+/// Sets whether a key signs builds automatically, which requires its private key.
 pub async fn update(
     context: &ControlContext,
     request: UpdateTrustKeyRequest,
 ) -> Result<UpdateTrustKeyResponse, ApiError> {
-    let commit = context.write_idempotent(|tx| {
-        find_key(stored_keys(tx.view()), &request.name)?;
-        if request.auto_sign {
-            signing_keys(stored_keys(tx.view()), &request.name)?;
-        }
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let keys = cluster.trust_policy.get_or_insert_default().keys.iter_mut();
-        keys.filter(|key| key.name == request.name)
-            .for_each(|key| key.auto_sign = request.auto_sign);
-        Ok(tx.update(cluster)?)
-    });
-    commit.await.map(|_| UpdateTrustKeyResponse {})
+    context
+        .write_idempotent(|tx| {
+            find_key(stored_keys(tx.view()), &request.name)?;
+            if request.auto_sign {
+                signing_keys(stored_keys(tx.view()), &request.name)?;
+            }
+
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            for key in &mut cluster.trust_policy.get_or_insert_default().keys {
+                if key.name == request.name {
+                    key.auto_sign = request.auto_sign;
+                }
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+    Ok(UpdateTrustKeyResponse {})
 }
 
 /// Removes a key even if rules name it, so that a compromised key can be revoked at once.
@@ -77,10 +89,12 @@ pub async fn remove(
         cluster.keys.get_or_insert_default().signing_keys.remove(&removed.fingerprint);
         let policy = cluster.trust_policy.get_or_insert_default();
         policy.keys.retain(|key| key.name != removed.name);
+
         let warnings = removal_warnings(policy, &removed);
         tx.update(cluster)?;
         Ok(warnings)
     });
+
     let mut warnings = commit.await?.unwrap_or_default();
     warnings.extend(crate::policy::nodes::await_policy(context).await);
     Ok(RemoveTrustKeyResponse { warnings })
@@ -91,11 +105,13 @@ async fn obtain_material(
     file: Option<KeyFile>,
 ) -> Result<KeyMaterial, ApiError> {
     match file {
-        None => codec.generate().await.map_err(ApiError::Internal),
+        None => codec.generate().await.map_err(|error| ApiError::Internal(error.to_string())),
         Some(file) if file.pem.len().max(file.password.len()) > MAX_KEY_FILE_SIZE => {
             Err(ApiError::Invalid(format!("the key or password exceeds {MAX_KEY_FILE_SIZE} bytes")))
         }
-        Some(file) => codec.decode(file).await.map_err(ApiError::Invalid),
+        Some(file) => {
+            codec.decode(file).await.map_err(|error| ApiError::Invalid(error.to_string()))
+        }
     }
 }
 
@@ -105,23 +121,29 @@ fn new_key(
     request: &CreateTrustKeyRequest,
     material: &KeyMaterial,
 ) -> Result<TrustKey, ApiError> {
-    let (name, has_private_key) = (&request.name, material.private_key_pem.is_some());
+    let name = &request.name;
+    let has_private_key = material.private_key_pem.is_some();
+
     if find_key(keys, name).is_ok() {
         return Err(ApiError::AlreadyExists(format!("key {name} already exists")));
     }
+
     // With two names, a key would remain trusted after its removal.
     if let Some(same) = keys.iter().find(|key| key.fingerprint == material.fingerprint) {
         let message = format!("the cluster already has this key under the name {}", same.name);
         return Err(ApiError::AlreadyExists(message));
     }
+
     if keys.len() >= MAX_KEYS {
         let message = format!("the cluster already has {MAX_KEYS} keys: remove one first");
         return Err(ApiError::Conflict(message));
     }
+
     if request.auto_sign == Some(true) && !has_private_key {
         let message = "a public key cannot sign: import the private key, or omit --auto-sign";
         return Err(ApiError::Invalid(message.into()));
     }
+
     let is_first = has_private_key && !keys.iter().any(|key| key.auto_sign);
     Ok(TrustKey {
         name: name.clone(),
@@ -138,6 +160,7 @@ fn removal_warnings(policy: &TrustPolicy, removed: &TrustKey) -> Vec<String> {
     let name = &removed.name;
     let rules = policy.rules.iter().filter(|rule| rule.keys.contains(name));
     let prefixes: Vec<&str> = rules.map(|rule| rule.prefix.as_str()).collect();
+
     let mut warnings = Vec::new();
     if !prefixes.is_empty() {
         warnings.push(format!(
@@ -146,6 +169,7 @@ fn removal_warnings(policy: &TrustPolicy, removed: &TrustKey) -> Vec<String> {
             prefixes.join(", ")
         ));
     }
+
     if removed.auto_sign && !policy.keys.iter().any(|key| key.auto_sign) {
         warnings.push(
             "builds are no longer signed: run 'swarmctl trust key create NAME' or 'swarmctl trust \

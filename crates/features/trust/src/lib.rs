@@ -26,5 +26,5 @@ pub use cosign_keys::CosignKeys;
 pub use engine_scanner::EngineScanner;
 pub use engine_verifier::EngineVerifier;
 pub use feature::Trust;
-pub use key_codec::{KeyCodec, KeyMaterial};
+pub use key_codec::{KeyCodec, KeyCodecError, KeyMaterial};
 pub use signing::{ManagerSource, SignatureService};

@@ -44,20 +44,23 @@ fn violating_services(view: &View) -> Counts<TrustMode> {
     let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
         return Counts::new();
     };
-    let strictest_mode =
-        |service| evaluator.service_violations(service).iter().map(|v| v.mode).min();
-    count_by_key(view.all::<Service>().filter_map(strictest_mode))
+    let strictest_modes = view.all::<Service>().filter_map(|service| {
+        evaluator.service_violations(service).iter().map(|violation| violation.mode).min()
+    });
+    count_by_key(strictest_modes)
 }
 
 fn vulnerabilities(scrape: &Scrape, inventory: &Inventory) -> Vec<Metric> {
     let services = if scrape.is_leader { inventory.metrics(&scrape.view) } else { Vec::new() };
-    let findings = services.iter().flat_map(|service| {
-        let counts = (0..).zip(service.counts.into_iter().flatten());
-        counts.filter_map(move |(severity, count): (i32, u32)| {
-            let severity = VulnerabilitySeverity::try_from(severity).ok()?;
-            Some(([service.name.as_str(), severity.as_str()], f64::from(count)))
-        })
-    });
+    let mut findings = Vec::new();
+    for service in &services {
+        let Some(counts) = service.counts else { continue };
+        for (index, count) in (0_i32..).zip(counts) {
+            if let Ok(severity) = VulnerabilitySeverity::try_from(index) {
+                findings.push(([service.name.as_str(), severity.as_str()], f64::from(count)));
+            }
+        }
+    }
     let unscanned = services.iter().map(|s| ([&s.name], f64::from(s.unscanned_images)));
 
     let database = stored_config(&scrape.view).and_then(|config| config.database.as_ref());

@@ -66,9 +66,11 @@ impl Admission for NodeAdmission {
         Box::pin(async move {
             let policy = self.policy.current()?;
             let evaluator = policy.evaluator()?;
+
             let managers = self.session.borrow().connection.as_ref().map(|c| c.channel.clone());
             let cache = &self.cache;
             let facts = Collector { images, cache, evaluator, candidate, options, managers };
+
             let violation = decision::decide(evaluator, candidate, options, &facts).await?;
             Some(PolicyViolation {
                 problem: violation.problem(),

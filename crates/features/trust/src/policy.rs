@@ -30,20 +30,22 @@ pub async fn add_rule(
     if let Some(root) = &request.trusted_root {
         validate::trusted_root(&**codec, root)?;
     }
+
     let view = context.view().await?;
     let mut warnings = rule_warnings(stored_cluster(&view)?, &written_prefix, &rule);
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        insert(&mut cluster, rule.clone(), request.replace)?;
-        if let Some(root) = &request.trusted_root {
-            cluster
-                .trust_policy
-                .get_or_insert_default()
-                .set_trusted_root(root, context.clock.now_nanos());
-        }
-        Ok(tx.update(cluster)?)
-    });
-    commit.await?;
+
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            insert(&mut cluster, rule.clone(), request.replace)?;
+            if let Some(root) = &request.trusted_root {
+                let policy = cluster.trust_policy.get_or_insert_default();
+                policy.set_trusted_root(root, context.clock.now_nanos());
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+
     warnings.extend(nodes::await_policy(context).await);
     Ok(AddTrustRuleResponse { prefix: rule.prefix, warnings })
 }
@@ -54,14 +56,16 @@ fn rule_warnings(cluster: &Cluster, written_prefix: &str, rule: &TrustRule) -> V
     // `build --push` and the `registry` commands use such a name for the cluster registry.
     let omits_registry = rule.prefix.starts_with("docker.io/")
         && written_prefix.split('/').next().is_some_and(|first| !first.contains('.'));
+
     let host = cluster.registry.as_ref().and_then(|registry| registry.hosts.first());
-    if let Some(host) = host.filter(|_| omits_registry) {
+    if omits_registry && let Some(host) = host {
         warnings.push(format!(
             "the rule applies to {}, not to the cluster registry, whose prefix would be \
              {host}/{written_prefix}",
             rule.prefix
         ));
     }
+
     let has_database = cluster.scanner.as_ref().is_some_and(|config| config.database.is_some());
     if rule.max_severity.is_some() && !has_database {
         warnings.push(
@@ -79,14 +83,20 @@ pub async fn remove_rule(
     request: RemoveTrustRuleRequest,
 ) -> Result<RemoveTrustRuleResponse, ApiError> {
     let prefix = normalize_prefix(&request.prefix).map_err(|e| ApiError::Invalid(e.to_string()))?;
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let not_found = || ApiError::NotFound(format!("the trust policy has no rule for {prefix}"));
-        let index = position(&cluster, &prefix).ok_or_else(not_found)?;
-        cluster.trust_policy.get_or_insert_default().rules.remove(index);
-        Ok(tx.update(cluster)?)
-    });
-    commit.await?;
+
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let Some(index) = position(&cluster, &prefix) else {
+                return Err(ApiError::NotFound(format!(
+                    "the trust policy has no rule for {prefix}"
+                )));
+            };
+            cluster.trust_policy.get_or_insert_default().rules.remove(index);
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+
     Ok(RemoveTrustRuleResponse { warnings: nodes::await_policy(context).await })
 }
 
@@ -96,6 +106,7 @@ fn insert(cluster: &mut Cluster, rule: TrustRule, replace: bool) -> Result<(), A
     for name in &rule.keys {
         signing::find_key(&policy.keys, name)?;
     }
+
     match existing {
         Some(index) if replace => policy.rules[index] = rule,
         Some(index) => {
@@ -117,9 +128,9 @@ fn insert(cluster: &mut Cluster, rule: TrustRule, replace: bool) -> Result<(), A
 /// Returns the index of the rule for `prefix`, which may use another name of the cluster registry.
 fn position(cluster: &Cluster, prefix: &str) -> Option<usize> {
     let evaluator = cluster.trust_evaluator()?;
-    let rules = || evaluator.policy.rules.iter();
-    let exact = rules().position(|rule| rule.prefix == prefix);
-    exact.or_else(|| rules().position(|rule| evaluator.is_same_prefix(&rule.prefix, prefix)))
+    let rules = &evaluator.policy.rules;
+    let exact = rules.iter().position(|rule| rule.prefix == prefix);
+    exact.or_else(|| rules.iter().position(|rule| evaluator.is_same_prefix(&rule.prefix, prefix)))
 }
 
 #[cfg(test)]

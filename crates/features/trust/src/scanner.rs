@@ -1,6 +1,6 @@
 //! The interface to the image scanners, which `engine_scanner` implements with the container engine.
 //!
-//! `Cluster.scanner` holds the configuration and identifies the database. Errors are messages for the user.
+//! `Cluster.scanner` holds the configuration and identifies the database.
 
 pub(crate) mod service;
 mod update;
@@ -22,6 +22,9 @@ use tokio::sync::Mutex;
 /// Content of a file.
 pub type ByteStream = BoxStream<'static, io::Result<Bytes>>;
 
+/// The error of an implementation of [`Scanner`]. Its message is shown to the user.
+pub type ScannerError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Runs Syft and Grype on this manager. Calls wait in a queue, have a timeout, and stop their container when dropped.
 pub trait Scanner: Send + Sync {
     /// Returns the SBOM of an image, in a format that only [`Self::match_sbom`] reads. If this node does not have the image, it
@@ -30,49 +33,63 @@ pub trait Scanner: Send + Sync {
         &'a self,
         config: &'a ScannerConfig,
         image: &'a ImageQuery,
-    ) -> BoxFuture<'a, Result<Vec<u8>, String>>;
+    ) -> BoxFuture<'a, Result<Vec<u8>, ScannerError>>;
 
     /// Lists the vulnerabilities of the packages in an SBOM. Fails without a database, but not with an outdated one.
     fn match_sbom<'a>(
         &'a self,
         config: &'a ScannerConfig,
         sbom: Vec<u8>,
-    ) -> BoxFuture<'a, Result<ScanReport, String>>;
+    ) -> BoxFuture<'a, Result<ScanReport, ScannerError>>;
 }
 
 /// Stores the files of the scanners on this manager, and runs the scanners for their setup.
 pub trait ScannerHost: Scanner {
     /// Stores a file under its digest.
-    fn store_file(&self, data: ByteStream) -> BoxFuture<'_, Result<ScannerFile, String>>;
+    fn store_file(&self, data: ByteStream) -> BoxFuture<'_, Result<ScannerFile, ScannerError>>;
+
     /// Returns the content of a stored file.
-    fn open_file<'a>(&'a self, file: &'a ScannerFile) -> BoxFuture<'a, Result<ByteStream, String>>;
+    fn open_file<'a>(
+        &'a self,
+        file: &'a ScannerFile,
+    ) -> BoxFuture<'a, Result<ByteStream, ScannerError>>;
+
     /// Returns the digests of the stored files.
-    fn list_files(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
+    fn list_files(&self) -> BoxFuture<'_, Result<Vec<String>, ScannerError>>;
+
     /// Deletes the files that `config` does not refer to, except for recent ones.
-    fn remove_unused<'a>(&'a self, config: &'a ScannerConfig) -> BoxFuture<'a, Result<(), String>>;
+    fn remove_unused<'a>(
+        &'a self,
+        config: &'a ScannerConfig,
+    ) -> BoxFuture<'a, Result<(), ScannerError>>;
+
     /// Stores an archive of an image. The version of the result is empty.
     fn store_image<'a>(
         &'a self,
         image: &'a ImageQuery,
-    ) -> BoxFuture<'a, Result<ScannerTool, String>>;
+    ) -> BoxFuture<'a, Result<ScannerTool, ScannerError>>;
+
     /// Returns the version of a scanner. Fails unless it is the program `name`.
     fn tool_version<'a>(
         &'a self,
         name: &'static str,
         tool: &'a ScannerTool,
-    ) -> BoxFuture<'a, Result<String, String>>;
+    ) -> BoxFuture<'a, Result<String, ScannerError>>;
+
     /// Unpacks a database archive. Fails if `grype` does not accept it.
     fn install_database<'a>(
         &'a self,
         grype: &'a ScannerTool,
         file: &'a ScannerFile,
-    ) -> BoxFuture<'a, Result<ScanDatabase, String>>;
+    ) -> BoxFuture<'a, Result<ScanDatabase, ScannerError>>;
+
     /// Stores the latest database archive at `url`. Returns `None` if it is not newer than `current`.
     fn download_database<'a>(
         &'a self,
         url: &'a str,
         current: Option<&'a ScanDatabase>,
-    ) -> BoxFuture<'a, Result<Option<ScannerFile>, String>>;
+    ) -> BoxFuture<'a, Result<Option<ScannerFile>, ScannerError>>;
+
     /// Scans an archive of the image named `image`.
     fn scan_archive<'a>(
         &'a self,
@@ -80,7 +97,7 @@ pub trait ScannerHost: Scanner {
         image: String,
         output: ScanOutput,
         archive: ByteStream,
-    ) -> BoxFuture<'a, Result<ScanImageResponse, String>>;
+    ) -> BoxFuture<'a, Result<ScanImageResponse, ScannerError>>;
 }
 
 /// This manager's scanners, and its connections to the other managers.

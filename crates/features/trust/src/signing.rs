@@ -73,13 +73,16 @@ impl Signatures for SignatureService {
             Ok(signing) => signing.describe(),
             Err(_) => format!("image {}", request.reference),
         });
-        let (Signing { image, names, keys }, request) = (prepared?, request.into_inner());
+        let Signing { image, names, keys } = prepared?;
+
+        let request = request.into_inner();
         let images = self.engine.images();
         let auth = credentials::for_image(&request.reference, request.auth.as_ref());
         for key in &keys {
             let auth = auth.clone();
             swarm_signature::sign(images, &image, auth, None, key).await.map_err(to_status)?;
         }
+
         refresh_evidence(images, &image, auth).await;
         Ok(Response::new(SignImageResponse { pinned: image.familiar(), keys: names }))
     }
@@ -92,14 +95,20 @@ impl Signatures for SignatureService {
         let request = request.into_inner();
         let image = service::parse_reference(&request.reference)?;
         let restriction = self.images.restriction_for_caller(client, &request.reference).await?;
+
         let cluster = ClusterKeys::load(&*self.manager, &self.session).await;
-        let (policy, registry_hosts) = (&cluster.policy, &cluster.registry_hosts[..]);
-        let signers = AcceptedSigners::select(&request, Evaluator { policy, registry_hosts })?;
+        let evaluator =
+            Evaluator { policy: &cluster.policy, registry_hosts: &cluster.registry_hosts };
+        let signers = AcceptedSigners::select(&request, evaluator)?;
+
+        let images = self.engine.images();
         let auth = credentials::for_image(&request.reference, request.auth.as_ref());
-        let (images, policy) = (self.engine.images(), signers.to_policy());
+        let policy = signers.to_policy();
         let evidence =
-            swarm_signature::try_verify(images, &image, auth, restriction.as_ref(), &policy).await;
-        let evidence = evidence.map_err(to_status)?;
+            swarm_signature::try_verify(images, &image, auth, restriction.as_ref(), &policy)
+                .await
+                .map_err(to_status)?;
+
         let pinned = image.pinned(&evidence.digest).familiar();
         Ok(Response::new(VerifyImageResponse { pinned, ..signers.evaluate(evidence) }))
     }
@@ -120,6 +129,7 @@ impl SignatureService {
     async fn prepare(&self, request: &SignImageRequest) -> Result<Signing, Status> {
         let SignImageRequest { reference, auth, key, key_file } = request;
         let mut image = service::parse_reference(reference)?;
+
         let (names, keys) = match key_file.clone() {
             Some(file) if key.is_empty() => (Vec::new(), vec![decode_private_key(file).await?]),
             Some(_) => {
@@ -127,6 +137,7 @@ impl SignatureService {
             }
             None => self.cluster_signing_keys(key).await?,
         };
+
         if image.digest.is_none() {
             let auth = credentials::for_image(reference, auth.as_ref());
             let digest = self.engine.images().remote_digest(&image, auth, None).await;
@@ -147,11 +158,14 @@ impl SignatureService {
                  specify --key FILE",
             ));
         }
+
         let selected = signing_keys(&cluster.policy.keys, name).map_err(|error| match error {
             KeyError::NotFound(_) => Status::not_found(error.to_string()),
             _ => Status::failed_precondition(error.to_string()),
         })?;
-        let (mut names, mut keys) = (Vec::new(), Vec::new());
+
+        let mut names = Vec::new();
+        let mut keys = Vec::new();
         for key in selected {
             let pem = cluster.private_key(key)?.to_owned();
             keys.push(decode_private_key(KeyFile { pem, password: String::new() }).await?);
@@ -167,6 +181,7 @@ async fn refresh_evidence(images: &ImageStore, signed: &ImageRef, auth: Option<R
     if auth.is_none() || !images.has_policy() {
         return;
     }
+
     let options = AdmissionOptions { auth, refresh: true, ..AdmissionOptions::default() };
     for name in [signed.familiar(), signed.tagged_name()] {
         let Ok(image) = images.get(&name).await else { continue };
@@ -179,7 +194,10 @@ async fn refresh_evidence(images: &ImageStore, signed: &ImageRef, auth: Option<R
 }
 
 async fn decode_private_key(file: KeyFile) -> Result<SigningKey, Status> {
-    match cosign_keys::decode(file).await.map_err(Status::invalid_argument)? {
+    match cosign_keys::decode(file)
+        .await
+        .map_err(|error| Status::invalid_argument(error.to_string()))?
+    {
         Key::Private(key) => Ok(key),
         Key::Public(_) => Err(Status::invalid_argument(
             "a public key cannot sign: specify a private key, such as cosign.key",

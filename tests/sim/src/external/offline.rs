@@ -11,7 +11,7 @@ use swarm_trust::{ImageVerifier, KeyCodec, KeyMaterial};
 
 pub struct Offline;
 
-type Outcome<T> = Result<T, String>;
+type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn fail<T>() -> Outcome<T> {
     Err("this system is not simulated".into())

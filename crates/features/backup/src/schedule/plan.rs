@@ -41,17 +41,22 @@ pub(super) fn compute(view: &View, now: i64, new_id: &mut dyn FnMut() -> String)
     if volumes.is_empty() {
         return Plan::default();
     }
+
     // The volume that has waited longest for a backup goes first.
     volumes
         .sort_by_key(|v| v.backup.as_ref().and_then(|s| s.next_backup_at.as_ref()).map(to_nanos));
+
     let mut planner = Planner { view, now, new_id, load: BTreeMap::new(), plan: Plan::default() };
     for operation in volumes.iter().filter_map(|volume| volume.operation.as_ref()) {
         *planner.load.entry(operation.node_id.clone()).or_default() += 1;
     }
-    let (users, mut budget) = (VolumeUsers::new(view), CommitBudget::new());
+
+    let users = VolumeUsers::new(view);
+    let mut budget = CommitBudget::new();
     for stored in volumes {
         let Some(volume) = planner.plan_volume(stored, &users.of(stored.name())) else { continue };
         if !budget.try_reserve(volume.encoded_len()) {
+            // The remaining volumes follow in the next commit.
             planner.check_at(now);
             break;
         }
@@ -76,19 +81,23 @@ impl Planner<'_> {
         if declared.is_none() && stored.backup.is_none() {
             return None;
         }
+
         let mut volume = stored.clone();
         let policy = declared.as_ref().map(|declared| declared.policy.clone()).unwrap_or_default();
         for kind in [Kind::Backup, Kind::Verify] {
             let status = volume.backup.get_or_insert_default();
             let cron = match kind {
                 Kind::Backup => policy.schedule.as_ref(),
-                _ => policy.verify_schedule.as_ref().filter(|_| has_backup(status, &policy)),
+                // There is nothing to verify until the policy's target has a backup.
+                _ if has_backup(status, &policy) => policy.verify_schedule.as_ref(),
+                _ => None,
             };
             let schedule = cron.map(|cron| Schedule {
                 cron: cron.clone(),
                 timezone: policy.timezone.clone(),
                 ..Schedule::default()
             });
+
             Timer::of(status, kind).follow(schedule.as_ref(), self.now);
             if let (Some(schedule), Some(declared)) = (&schedule, &declared) {
                 self.run_if_due(&mut volume, kind, schedule, declared, users);
@@ -110,8 +119,10 @@ impl Planner<'_> {
             Timer::of(volume.backup.get_or_insert_default(), kind).due.as_ref().map(to_nanos);
         let Some(start_at) = due_at.into_iter().chain(retry_at).min() else { return };
         if start_at > self.now {
-            return self.check_at(start_at);
+            self.check_at(start_at);
+            return;
         }
+
         // A volume that no task has used has nothing to back up. Its occurrence is skipped.
         let is_unused = volume.condition() == VolumeCondition::New;
         if !is_unused {
@@ -120,9 +131,12 @@ impl Planner<'_> {
             }
             self.start(volume, kind, declared, users);
         }
+
         let next = next_occurrence(schedule, self.now);
         *Timer::of(volume.backup.get_or_insert_default(), kind).due = next;
-        next.iter().for_each(|time| self.check_at(to_nanos(time)));
+        if let Some(next) = &next {
+            self.check_at(to_nanos(next));
+        }
     }
 
     fn can_start(&self, volume: &Volume) -> bool {
@@ -143,14 +157,18 @@ impl Planner<'_> {
         operation.automatic = true;
         operation.reason = format!("scheduled by service {}", declared.service.name());
         operation.target.clone_from(&declared.policy.target);
+
         let mut result = backup_target::find(self.view, &operation.target).map(drop);
         if kind == Kind::Backup {
             operation.retention = declared.policy.retention;
-            let command = declared.command(self.view, volume, users);
-            result = result.and(command.map(|command| operation.before = command));
+            match declared.command(self.view, volume, users) {
+                Ok(command) => operation.before = command,
+                Err(error) => result = result.and(Err(error)),
+            }
         } else {
             volume.name().clone_into(&mut operation.source_volume);
         }
+
         volume.operation = Some(operation);
         match result {
             Ok(()) => *self.load.entry(volume.node_id.clone()).or_default() += 1,
@@ -187,10 +205,12 @@ impl<'a> Timer<'a> {
 
     /// Recomputes the due time if the schedule has changed.
     fn follow(self, schedule: Option<&Schedule>, now: i64) {
-        let text = schedule.map_or_else(String::new, |schedule| match schedule.timezone.as_str() {
-            "" => schedule.cron.clone(),
-            timezone => format!("{} ({timezone})", schedule.cron),
-        });
+        let text = match schedule {
+            None => String::new(),
+            Some(Schedule { cron, timezone, .. }) if timezone.is_empty() => cron.clone(),
+            Some(Schedule { cron, timezone, .. }) => format!("{cron} ({timezone})"),
+        };
+
         if *self.schedule != text || schedule.is_none() {
             *self.due = schedule.and_then(|schedule| next_occurrence(schedule, now));
             *self.schedule = text;
@@ -211,6 +231,8 @@ fn retry_time(volume: &Volume, kind: Kind) -> Option<i64> {
     let ended = volume.history.iter().rev().filter(|operation| operation.kind() == kind);
     let mut failures = ended.take_while(|operation| operation.phase() == VolumePhase::Failed);
     let last = failures.next().filter(|operation| operation.automatic)?;
-    let delay = RETRY_DELAYS.get(failures.count())?;
+    let earlier_failures = failures.count();
+
+    let delay = RETRY_DELAYS.get(earlier_failures)?;
     Some(to_nanos(last.phase_changed_at.as_ref()?).saturating_add(nanos(*delay)))
 }

@@ -17,10 +17,13 @@ pub(super) fn target(target: &BackupTarget) -> Result<(), ApiError> {
     name::validate_secret_or_config(name)
         .map_err(|error| ApiError::Invalid(format!("backup target: {error}")))?;
     Location::parse(url).map_err(|error| invalid(target, &error.to_string()))?;
-    let is_region_char = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+
+    let has_valid_region = region.len() <= MAX_REGION_LEN
+        && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+
     let problem = if is_directory(target) && !(region.is_empty() && ca_pem.is_empty()) {
         "a region and CA certificates apply only to S3, not to a directory".into()
-    } else if region.len() > MAX_REGION_LEN || !region.bytes().all(is_region_char) {
+    } else if !has_valid_region {
         format!("invalid region: expected at most {MAX_REGION_LEN} letters, digits, '-' and '_'")
     } else if ca_pem.len() > MAX_CA_BYTES {
         format!("the CA certificates exceed the limit of {MAX_CA_BYTES} bytes")
@@ -39,6 +42,7 @@ pub(super) fn credentials(
 ) -> Result<(), ApiError> {
     let BackupCredentials { password, access_key_id, secret_access_key } = credentials;
     let keys = [access_key_id, secret_access_key];
+
     let problem = if password.is_empty() {
         "a password is required".into()
     } else if keys.into_iter().chain([password]).any(|value| value.len() > MAX_CREDENTIAL_LEN) {

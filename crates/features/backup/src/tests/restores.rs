@@ -17,7 +17,7 @@ impl BackupReader for TwoBackups {
         &'a self,
         _: &'a Node,
         repository: BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+    ) -> BoxFuture<'a, Result<Vec<Backup>, crate::AccessError>> {
         Box::pin(async move {
             if repository.path == "volumes/locked" {
                 return Err("wrong password".into());
@@ -121,7 +121,7 @@ impl BackupReader for RacingReader {
         &'a self,
         node: &'a Node,
         repository: BackupRepository,
-    ) -> BoxFuture<'a, Result<Vec<Backup>, String>> {
+    ) -> BoxFuture<'a, Result<Vec<Backup>, crate::AccessError>> {
         Box::pin(async move {
             add_volume(&self.0, "copy").await;
             TwoBackups.read(node, repository).await

@@ -29,16 +29,19 @@ impl Check<View> for ImageUpdates {
 
 /// Describes why the last check of the service failed, and returns the remedy.
 fn failure(service: &Service) -> Option<(String, &'static str)> {
-    let (error, status) = (service.auto_update_error()?, service.auto_update_status.as_ref()?);
-    Some(match status.rejected_image.is_empty() {
-        true => (
+    let error = service.auto_update_error()?;
+    let status = service.auto_update_status.as_ref()?;
+
+    if status.rejected_image.is_empty() {
+        Some((
             format!("cannot check for a new image: {error}"),
             "check the range and that the managers can reach the registry; deploy with \
              --with-registry-auth if it requires credentials",
-        ),
-        false => (
+        ))
+    } else {
+        Some((
             format!("cannot deploy the new image: {error}"),
             "the next check deploys the image once it satisfies the trust policy",
-        ),
-    })
+        ))
+    }
 }

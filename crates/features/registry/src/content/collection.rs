@@ -10,7 +10,7 @@ use swarm_api::{
 };
 use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Transaction, View};
+use swarm_raft_store::{Change, View};
 use swarm_rpc::ExpireImagesRequest;
 use swarm_rpc::audit::OUTCOME_DONE;
 
@@ -30,6 +30,7 @@ pub(super) async fn run(
 ) -> Result<RegistryGarbage, ApiError> {
     let view = context.view().await?;
     let storage = Storage::connect(context, &view)?;
+
     let retention = stored_cluster(&view)?.registry_retention.as_ref();
     let rules = retention.map(|retention| retention.rules.clone()).unwrap_or_default();
     let request = ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run };
@@ -37,9 +38,11 @@ pub(super) async fn run(
     if dry_run {
         return Ok(expired);
     }
+
     tokio::time::sleep(DEPLOYMENT_DELAY).await;
     let request = storage.request(&context.view().await?);
     let swept = storage.wait(storage.client().sweep(request)).await?;
+
     let mut removed = expired.removed;
     removed.retain(|image| !swept.restored.contains(image));
     let garbage = RegistryGarbage { removed, ..swept.garbage.unwrap_or_default() };
@@ -47,25 +50,34 @@ pub(super) async fn run(
     Ok(garbage)
 }
 
+/// Stores the time and the outcome of a collection. A failure keeps the sizes of the last success.
 async fn record(
     context: &ControlContext,
     result: Result<&RegistryGarbage, &ApiError>,
 ) -> Result<(), ApiError> {
     let now = context.clock.now_nanos();
-    let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+    let write = context.store.transact(now, |tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let retention = cluster.registry_retention.get_or_insert_default();
         let last = retention.last_collection.get_or_insert_default();
+
         last.finished_at = Some(from_nanos(now));
-        last.error = result.err().map(ToString::to_string).unwrap_or_default();
-        sanitize::truncate_middle(&mut last.error, MAX_ERROR_LEN);
-        if let Ok(garbage) = result {
-            (last.freed_bytes, last.stored_bytes) = (garbage.freed_bytes, garbage.stored_bytes);
+        match result {
+            Ok(garbage) => {
+                last.error.clear();
+                last.freed_bytes = garbage.freed_bytes;
+                last.stored_bytes = garbage.stored_bytes;
+            }
+            Err(error) => {
+                last.error = error.to_string();
+                sanitize::truncate_middle(&mut last.error, MAX_ERROR_LEN);
+            }
         }
+
         tx.update(cluster)?;
         Ok(())
-    };
-    context.store.transact(now, write).await
+    });
+    write.await
 }
 
 /// Returns when the next scheduled collection is due, in nanoseconds since the Unix epoch.
@@ -74,6 +86,7 @@ pub(crate) fn next_due(retention: &RegistryRetention) -> Option<i64> {
     let since = retention.scheduled_since.as_ref().map_or(0, to_nanos);
     let last = retention.last_collection.as_ref();
     let finished_at = last.and_then(|last| last.finished_at.as_ref()).map_or(0, to_nanos);
+
     let has_failed = finished_at > since && last.is_some_and(|last| !last.error.is_empty());
     let delay = if has_failed { period.min(RETRY_DELAY) } else { period };
     Some(since.max(finished_at).saturating_add(nanos(delay)))
@@ -129,9 +142,11 @@ impl Controller for GarbageCollector {
     }
 
     async fn run(&self, _: &str, due: i64) -> Result<Next, JobError> {
-        if let Ok(remaining @ 1..) = u64::try_from(due - self.context.clock.now_nanos()) {
-            return Ok(Next::after(Duration::from_nanos(remaining)));
+        let remaining = due - self.context.clock.now_nanos();
+        if remaining > 0 {
+            return Ok(Next::after(Duration::from_nanos(remaining.unsigned_abs())));
         }
+
         match run(&self.context, false).await {
             Ok(garbage) if garbage.removed.is_empty() && garbage.deleted_blobs == 0 => {}
             Ok(garbage) => self.audit(&garbage),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use swarm_access::error::ApiError;
 use swarm_api::registry_content::{ANY_REPOSITORY, normalize_prefix};
 use swarm_control::context::{ControlContext, stored_cluster};
-use swarm_raft_store::Transaction;
 use swarm_reference::ImageRef;
 use swarm_rpc::prelude::*;
 
@@ -18,6 +17,7 @@ const MAX_PATTERN_LEN: usize = 128;
 /// Minimum time between scheduled garbage collections. Each one writes to the Raft log.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Adds a rule, or replaces the one with the same prefix.
 pub async fn set_rule(
     context: &ControlContext,
     request: SetRetentionRuleRequest,
@@ -27,12 +27,14 @@ pub async fn set_rule(
         let prefix = normalize_prefix(&requested.prefix, hosts).to_owned();
         let rule = RetentionRule { prefix, ..requested.clone() };
         validate(&rule)?;
+
         retention.rules.retain(|existing| existing.prefix != rule.prefix);
         if retention.rules.len() >= MAX_RULES {
             return Err(ApiError::Invalid(format!(
                 "at most {MAX_RULES} retention rules may exist"
             )));
         }
+
         retention.rules.push(rule);
         retention.rules.sort_by(|a, b| a.prefix.cmp(&b.prefix));
         Ok(())
@@ -46,9 +48,10 @@ pub async fn remove_rule(
 ) -> Result<RetentionResponse, ApiError> {
     update(context, |retention, hosts| {
         let prefix = normalize_prefix(&request.prefix, hosts);
-        let index = retention.rules.iter().position(|rule| rule.prefix == prefix);
-        let not_found = || ApiError::NotFound(format!("retention rule {prefix} not found"));
-        retention.rules.remove(index.ok_or_else(not_found)?);
+        let Some(index) = retention.rules.iter().position(|rule| rule.prefix == prefix) else {
+            return Err(ApiError::NotFound(format!("retention rule {prefix} not found")));
+        };
+        retention.rules.remove(index);
         Ok(())
     })
     .await
@@ -63,6 +66,7 @@ pub async fn set_schedule(
         let minimum = duration::format(MIN_INTERVAL);
         return Err(ApiError::Invalid(format!("the interval must be at least {minimum}")));
     }
+
     update(context, |retention, _| {
         retention.interval = interval.map(time::to_proto);
         Ok(())
@@ -76,51 +80,64 @@ async fn update(
     change: impl Fn(&mut RegistryRetention, &[String]) -> Result<(), ApiError> + Send + Sync,
 ) -> Result<RetentionResponse, ApiError> {
     let now = context.clock.now_nanos();
-    let write = |tx: &mut Transaction| -> Result<(), ApiError> {
+    let write = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         let mut retention = cluster.registry_retention.take().unwrap_or_default();
+        // If this change enables the schedule, its first period starts now.
         if retention.period().is_none() {
             retention.scheduled_since = Some(time::from_nanos(now));
         }
+
         change(&mut retention, super::hosts(&cluster))?;
         cluster.registry_retention = Some(retention);
         tx.update(cluster)?;
         Ok(())
-    };
-    context.write_idempotent(write).await?;
+    });
+    write.await?;
+
     let view = context.store.view();
     Ok(RetentionResponse { retention: stored_cluster(&view)?.registry_retention.clone() })
 }
 
 fn validate(rule: &RetentionRule) -> Result<(), ApiError> {
-    let invalid = |message: String| Err(ApiError::Invalid(message));
     let prefix = &rule.prefix;
-    let parsed = ImageRef::parse(&format!("localhost/{prefix}"));
-    if prefix != ANY_REPOSITORY && !parsed.is_ok_and(|image| image.repository == *prefix) {
-        return invalid(format!(
+    if !is_valid_prefix(prefix) {
+        return Err(ApiError::Invalid(format!(
             "invalid prefix \"{prefix}\": expected a repository of the cluster registry such as \
              shop/web, its first components, or *"
-        ));
+        )));
     }
+
     let period = rule.keep_within.as_ref().map(time::to_std);
     if period.is_some_and(|period| period.is_zero()) {
-        return invalid("the period in which images are kept must be positive".into());
+        let message = "the period in which images are kept must be positive";
+        return Err(ApiError::Invalid(message.into()));
     }
     if rule.keep_last == 0 && period.is_none() {
-        return invalid("a rule must keep at least one image, or the images of a period".into());
+        let message = "a rule must keep at least one image, or the images of a period";
+        return Err(ApiError::Invalid(message.into()));
     }
+
     if rule.keep_tags.len() > MAX_PATTERNS {
-        return invalid(format!("a rule may have at most {MAX_PATTERNS} tag patterns"));
+        let message = format!("a rule may have at most {MAX_PATTERNS} tag patterns");
+        return Err(ApiError::Invalid(message));
     }
-    let is_valid = |pattern: &str| {
-        (1..=MAX_PATTERN_LEN).contains(&pattern.len())
-            && pattern.chars().all(|c| c.is_ascii_alphanumeric() || "_.-*?".contains(c))
-    };
-    match rule.keep_tags.iter().find(|pattern| !is_valid(pattern)) {
-        Some(pattern) => invalid(format!(
+    if let Some(pattern) = rule.keep_tags.iter().find(|pattern| !is_valid_tag_pattern(pattern)) {
+        return Err(ApiError::Invalid(format!(
             "invalid tag pattern \"{pattern}\": expected 1 to {MAX_PATTERN_LEN} letters, digits, \
              '_', '.', '-' and the wildcards '*' and '?'"
-        )),
-        None => Ok(()),
+        )));
     }
+    Ok(())
+}
+
+fn is_valid_prefix(prefix: &str) -> bool {
+    prefix == ANY_REPOSITORY
+        || ImageRef::parse(&format!("localhost/{prefix}"))
+            .is_ok_and(|image| image.repository == prefix)
+}
+
+fn is_valid_tag_pattern(pattern: &str) -> bool {
+    (1..=MAX_PATTERN_LEN).contains(&pattern.len())
+        && pattern.chars().all(|c| c.is_ascii_alphanumeric() || "_.-*?".contains(c))
 }

@@ -1,7 +1,6 @@
 //! Connection to the node that runs the cluster registry.
 
-use swarm_access::error::ApiError;
-use swarm_access::error::status_cause;
+use swarm_access::error::{ApiError, status_cause};
 use swarm_api::object::Stored;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_TIMEOUT};
 use swarm_api::stack::{REGISTRY_NAME, is_system};
@@ -25,14 +24,16 @@ impl Storage {
     /// Selects the task with the lowest ID, so that one node serializes all changes.
     pub fn connect(context: &ControlContext, view: &View) -> Result<Self, ApiError> {
         let (task, node) = find_task(view)?;
-        let unconnected = || ApiError::Unsupported("this manager cannot contact nodes".into());
-        let addr = node.description.as_ref().map_or("", |d| &d.listen_addr);
-        let credentials = context.credentials.as_ref().ok_or_else(unconnected)?;
-        let channel = credentials.peer_channel(addr, &node.id);
+        let Some(credentials) = &context.credentials else {
+            return Err(ApiError::Unsupported("this manager cannot contact nodes".into()));
+        };
+
+        let addr = node.description.as_ref().map_or("", |description| &description.listen_addr);
         let node_name = node.hostname().to_owned();
-        let channel = channel.map_err(|error| {
+        let channel = credentials.peer_channel(addr, &node.id).map_err(|error| {
             ApiError::Conflict(format!("failed to connect to node {node_name}: {error}"))
         })?;
+
         Ok(Self { channel, task_id: task.id.clone(), node_name, context: context.clone() })
     }
 
@@ -58,6 +59,7 @@ impl Storage {
             Ok(Err(status)) => status,
             Err(_) => Status::deadline_exceeded("request timed out"),
         };
+
         let cause = status_cause(&status);
         Err(match status.code() {
             Code::NotFound => ApiError::NotFound(cause),
@@ -75,12 +77,17 @@ fn find_task(view: &View) -> Result<(&Task, &Node), ApiError> {
         let message = "no cluster registry exists: create one with 'swarmctl registry create'";
         return Err(ApiError::NotFound(message.into()));
     }
-    let service = view.by_name::<Service>(REGISTRY_NAME).filter(|s| is_system(s.labels()));
-    let tasks = service.into_iter().flat_map(|service| view.tasks_by_service(&service.id));
-    let running = tasks.filter(|task| task.state() == TaskState::Running && task.should_run());
-    let placed = running.filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)));
-    let reachable = placed.filter(|(_, node)| node.state() != NodeState::NodeDown);
-    reachable.min_by(|a, b| a.0.id.cmp(&b.0.id)).ok_or_else(|| {
+
+    let service =
+        view.by_name::<Service>(REGISTRY_NAME).filter(|service| is_system(service.labels()));
+    let reachable = service
+        .into_iter()
+        .flat_map(|service| view.tasks_by_service(&service.id))
+        .filter(|task| task.state() == TaskState::Running && task.should_run())
+        .filter_map(|task| Some((task, view.get::<Node>(&task.node_id)?)))
+        .filter(|(_, node)| node.state() != NodeState::NodeDown);
+
+    reachable.min_by_key(|&(task, _)| &task.id).ok_or_else(|| {
         let message = "the registry is not running: see 'swarmctl service ps registry'";
         ApiError::Conflict(message.into())
     })

@@ -31,10 +31,13 @@ impl<'a> Users<'a> {
     fn add(&mut self, container: Option<&'a ContainerSpec>, kind: Kind, name: &'a str) {
         for image in container.into_iter().flat_map(ContainerSpec::images) {
             let users = self.0.entry(image).or_default();
+            // A use is omitted if a service that was added earlier explains it.
             let is_implied = match kind {
                 Kind::Service | Kind::Admission => false,
                 Kind::Task | Kind::ServiceRevision => users.contains(&(Kind::Service, name)),
-                Kind::StackRevision => users.first().is_some_and(|user| user.0 == Kind::Service),
+                Kind::StackRevision => {
+                    users.first().is_some_and(|(kind, _)| *kind == Kind::Service)
+                }
             };
             if !is_implied && users.len() < MAX_USERS {
                 users.insert((kind, name));
@@ -44,25 +47,34 @@ impl<'a> Users<'a> {
 
     fn collect(view: &'a View) -> Self {
         let mut users = Self::default();
-        let container = |spec: Option<&'a ServiceSpec>| spec.and_then(ServiceSpec::container);
+
         for service in view.all::<Service>() {
-            users.add(container(service.spec.as_ref()), Kind::Service, service.name());
+            let container = service.spec.as_ref().and_then(ServiceSpec::container);
+            users.add(container, Kind::Service, service.name());
         }
         for task in view.all::<Task>().filter(|task| !task.is_terminal()) {
             users.add(task.container(), Kind::Task, task.service_name());
         }
+
         for service in view.all::<Service>() {
             let history = service.history.iter().map(|revision| revision.spec.as_ref());
             for spec in history.chain([service.previous_spec.as_ref()]) {
-                users.add(container(spec), Kind::ServiceRevision, service.name());
+                users.add(
+                    spec.and_then(ServiceSpec::container),
+                    Kind::ServiceRevision,
+                    service.name(),
+                );
             }
         }
+
         for manifest in view.all::<StackManifest>() {
             let stack = namespace(manifest.annotations.as_ref());
             for service in &manifest.services {
-                users.add(container(service.spec.as_ref()), Kind::StackRevision, stack);
+                let container = service.spec.as_ref().and_then(ServiceSpec::container);
+                users.add(container, Kind::StackRevision, stack);
             }
         }
+
         users
     }
 }
@@ -74,18 +86,21 @@ pub fn references(view: &View) -> impl Iterator<Item = &str> {
 
 /// Returns the references to the cluster registry in `view` and among the `pending` images of admissions.
 pub fn collect(view: &View, pending: &[String]) -> Vec<RegistryImageUse> {
-    let hosts = view.cluster().map_or(&[][..], super::hosts);
-    let is_registry = |host: &str| hosts.iter().any(|own| is_alias(host, own));
-    let to_use = |(reference, users): (&str, BTreeSet<(Kind, &str)>)| {
-        let image = ImageRef::parse(reference).ok().filter(|image| is_registry(&image.registry))?;
-        let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
-        Some(RegistryImageUse { image: Some(super::to_name(image)), users })
-    };
-    let Users(mut users) = Users::collect(view);
+    let Users(mut users_by_image) = Users::collect(view);
     for image in pending {
-        users.entry(image).or_insert_with(|| [(Kind::Admission, "")].into());
+        users_by_image.entry(image).or_insert_with(|| [(Kind::Admission, "")].into());
     }
-    users.into_iter().filter_map(to_use).collect()
+
+    let hosts = view.cluster().map_or(&[][..], super::hosts);
+    let mut uses = Vec::new();
+    for (reference, users) in users_by_image {
+        let Ok(image) = ImageRef::parse(reference) else { continue };
+        if hosts.iter().any(|own| is_alias(&image.registry, own)) {
+            let users = users.into_iter().map(|(kind, name)| describe(kind, name)).collect();
+            uses.push(RegistryImageUse { image: Some(super::to_name(image)), users });
+        }
+    }
+    uses
 }
 
 /// Returns whether `host` may reach the registry at `own`. Any name with its port does, because every node publishes the

@@ -14,8 +14,9 @@ const MAX_CACHES: usize = 16;
 const MAX_SLUG_LEN: usize = 32;
 /// Maximum size in bytes of the CA certificates for an upstream registry.
 const MAX_CA_BYTES: usize = 16 << 10;
-/// Docker Hub's host in image references, and the URL of its registry.
-const DOCKER_HUB: (&str, &str) = ("docker.io", "https://registry-1.docker.io");
+/// Docker Hub's host in image references.
+const DOCKER_HUB: &str = "docker.io";
+const DOCKER_HUB_URL: &str = "https://registry-1.docker.io";
 
 /// Creates a cache with its service and secrets.
 pub async fn create(
@@ -24,18 +25,22 @@ pub async fn create(
 ) -> Result<CreateRegistryCacheResponse, ApiError> {
     let CreateRegistryCacheRequest { options, upstream, url, upstream_ca_pem } = request;
     let options = options.unwrap_or_default();
-    let (url, service) = (upstream_url(&upstream, &url)?, service_name(&upstream));
+    let url = upstream_url(&upstream, &url)?;
+    let service = service_name(&upstream);
+
     let mut spec = service_spec::build(&service, &options)?;
     if !upstream_ca_pem.is_empty() {
         validate_ca(&upstream_ca_pem)?;
         let container = spec.task.get_or_insert_default().container.get_or_insert_default();
         container.env.push(format!("SSL_CERT_FILE={}/{}", files::DIRECTORY, files::UPSTREAM_CA));
     }
+
     let host = hosts::with_port(hosts::LOOPBACK_NAMES[0], options.port);
     let auth = Some(files::generate_credentials(host));
     let cache =
         RegistryCache { upstream, url, service, port: options.port, auth, ..Default::default() };
     let state = RegistryState { spec: Some(spec), upstream_ca_pem, ..RegistryState::default() };
+
     let commit = context.write_idempotent(|tx| {
         let mut cluster = stored_cluster(tx.view())?.clone();
         check_conflicts(&cluster, &cache.upstream)?;
@@ -44,6 +49,7 @@ pub async fn create(
         Instance::create(context, tx, cluster, &cache.service, state.clone())
     });
     commit.await?;
+
     let service_id = context.store.view().resolve::<Service>(&cache.service)?.id.clone();
     Ok(CreateRegistryCacheResponse { service_id })
 }
@@ -86,9 +92,10 @@ fn upstream_url(upstream: &str, url: &str) -> Result<String, ApiError> {
              docker.io"
         )));
     }
+
     let url = url.trim_end_matches('/');
     match url.split_once("://") {
-        None if url.is_empty() && upstream == DOCKER_HUB.0 => Ok(DOCKER_HUB.1.to_owned()),
+        None if url.is_empty() && upstream == DOCKER_HUB => Ok(DOCKER_HUB_URL.to_owned()),
         None if url.is_empty() => Ok(format!("https://{upstream}")),
         Some(("http" | "https", host)) if swarm_reference::is_valid_host(host) => {
             Ok(url.to_owned())
@@ -111,7 +118,10 @@ fn validate_ca(pem: &str) -> Result<(), ApiError> {
 
 /// Returns the name of the cache's service, such as `registry-cache-docker-io`.
 fn service_name(upstream: &str) -> String {
-    let replace = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let slug: String = upstream.chars().take(MAX_SLUG_LEN).map(replace).collect();
+    let slug: String = upstream
+        .chars()
+        .take(MAX_SLUG_LEN)
+        .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' })
+        .collect();
     format!("{REGISTRY_CACHE_PREFIX}{}", slug.trim_matches('-'))
 }

@@ -24,9 +24,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Reconciles the registry that runs as the service `name`, if there is one.
 pub async fn reconcile(context: &ControlContext, name: &str) -> Result<(), ApiError> {
-    let write = context.write(|tx| {
-        let instance = Instance::load(context, tx.view(), name);
-        instance.map_or(Ok(()), |instance| instance.reconcile(tx))
+    let write = context.write(|tx| match Instance::load(context, tx.view(), name) {
+        Some(instance) => instance.reconcile(tx),
+        None => Ok(()),
     });
     write.await
 }
@@ -42,6 +42,16 @@ pub(crate) struct Observed {
     service: Option<(Option<Meta>, usize)>,
 }
 
+impl Observed {
+    fn new(view: &View, service_name: &str) -> Self {
+        let service = view.by_name::<Service>(service_name).map(|service| {
+            let tasks = view.tasks_by_service(&service.id);
+            (service.meta, tasks.filter(|task| !task.is_terminal()).count())
+        });
+        Self { manager_names: hosts::manager_names(view), service }
+    }
+}
+
 impl Controller for RegistryController {
     type Input = Observed;
     const NAME: &'static str = "registry";
@@ -49,27 +59,20 @@ impl Controller for RegistryController {
     const TASKS: Tasks = Tasks::Watched;
 
     fn is_relevant(change: &Change) -> bool {
-        let is_registry = |name: &str| name.starts_with(REGISTRY_NAME);
-        let is_registry_task =
-            |task: &Task| is_system(task.service_annotations.as_ref().map(|a| &a.labels));
-        affects::<Cluster>(change)
-            || affects::<Node>(change)
-            || change.object::<Service>().is_some_and(|service| is_registry(service.name()))
-            || change.object::<Task>().is_some_and(is_registry_task)
+        if let Some(service) = change.object::<Service>() {
+            service.name().starts_with(REGISTRY_NAME)
+        } else if let Some(task) = change.object::<Task>() {
+            is_system(task.service_annotations.as_ref().map(|annotations| &annotations.labels))
+        } else {
+            affects::<Cluster>(change) || affects::<Node>(change)
+        }
     }
 
     fn inputs(&self, view: &View) -> Jobs<Observed> {
         let Some(cluster) = view.cluster() else { return Jobs::none() };
         let caches = cluster.registry_caches.iter().map(|cache| cache.service.as_str());
         let names = cluster.registry.iter().map(|_| REGISTRY_NAME).chain(caches);
-        let observe = |name: &str| Observed {
-            manager_names: hosts::manager_names(view),
-            service: view.by_name::<Service>(name).map(|service| {
-                let tasks = view.tasks_by_service(&service.id);
-                (service.meta, tasks.filter(|task| !task.is_terminal()).count())
-            }),
-        };
-        names.map(|name| (name.to_owned(), observe(name))).collect()
+        names.map(|name| (name.to_owned(), Observed::new(view, name))).collect()
     }
 
     async fn run(&self, name: &str, _: Observed) -> Result<Next, JobError> {

@@ -27,8 +27,12 @@ const BCRYPT_COST: u32 = 4;
 
 /// Returns credentials with a random password for the registry at `host`.
 pub fn generate_credentials(host: String) -> RegistryAuth {
-    let (username, password) = (USER.to_owned(), id::random_id());
-    RegistryAuth { registry: host, username, password, ..RegistryAuth::default() }
+    RegistryAuth {
+        registry: host,
+        username: USER.to_owned(),
+        password: id::random_id(),
+        ..RegistryAuth::default()
+    }
 }
 
 /// Returns an htpasswd file that accepts `auth`.

@@ -37,11 +37,11 @@ pub fn is_valid_name(name: &str) -> bool {
 
 /// Returns the names in the form that a parsed certificate has.
 pub fn canonical(names: &[String]) -> BTreeSet<String> {
-    let canonical = |name: &String| match name.parse::<IpAddr>() {
+    let canonical = names.iter().map(|name| match name.parse::<IpAddr>() {
         Ok(address) => address.to_string(),
         Err(_) => name.to_ascii_lowercase(),
-    };
-    names.iter().map(canonical).collect()
+    });
+    canonical.collect()
 }
 
 /// Returns the hostnames and addresses of the managers, through which external clients connect.
@@ -63,12 +63,14 @@ pub fn desired_names(view: &View, cluster: &Cluster, extra_names: &[String]) -> 
             names.push(name);
         }
     }
+
     for host in cluster.registry.iter().flat_map(|registry| &registry.hosts) {
         let Some((name, _)) = split(host) else { continue };
         if !names.iter().any(|other| other == name) && is_in_use(view, cluster, host) {
             names.push(name.to_owned());
         }
     }
+
     names
 }
 

@@ -54,15 +54,18 @@ impl<'a> Instance<'a> {
     pub fn reconcile(mut self, tx: &mut Transaction) -> Result<(), ApiError> {
         let (auth, port) = self.endpoint()?;
         let upstream_url = self.cache().map(|cache| cache.url.clone());
+
         self.ensure_file(tx, files::CONFIG, || Ok(files::config(upstream_url.as_deref())))?;
         self.ensure_file(tx, files::HTPASSWD, || files::htpasswd(&auth))?;
         let upstream_ca = self.state.upstream_ca_pem.clone();
         if !upstream_ca.is_empty() {
             self.ensure_file(tx, files::UPSTREAM_CA, || Ok(upstream_ca))?;
         }
+
         self.ensure_certificate(tx, port)?;
         self.ensure_service(tx, port)?;
         self.remove_replaced_secrets(tx)?;
+
         let Self { mut cluster, name, state, .. } = self;
         cluster.keys.get_or_insert_default().registries.insert(name.to_owned(), state);
         if *stored_cluster(tx.view())? != cluster {
@@ -77,13 +80,18 @@ impl<'a> Instance<'a> {
 
     /// Returns the credentials and the published port.
     fn endpoint(&self) -> Result<(RegistryAuth, u32), ApiError> {
-        let endpoint = match self.cache() {
-            Some(cache) => cache.auth.clone().zip(Some(cache.port)),
-            None => self.cluster.registry.as_ref().and_then(|registry| {
-                Some((registry.auth.clone()?, hosts::split(registry.hosts.first()?)?.1))
-            }),
-        };
-        endpoint.ok_or_else(|| ApiError::Internal(format!("{} has no address", self.name)))
+        self.find_endpoint()
+            .ok_or_else(|| ApiError::Internal(format!("{} has no address", self.name)))
+    }
+
+    fn find_endpoint(&self) -> Option<(RegistryAuth, u32)> {
+        if let Some(cache) = self.cache() {
+            return Some((cache.auth.clone()?, cache.port));
+        }
+
+        let registry = self.cluster.registry.as_ref()?;
+        let (_, port) = hosts::split(registry.hosts.first()?)?;
+        Some((registry.auth.clone()?, port))
     }
 
     /// Returns the CA certificate that clients trust.
@@ -99,6 +107,7 @@ impl<'a> Instance<'a> {
         view.get::<Secret>(self.state.secret_ids.get(file)?)?.spec.as_ref()
     }
 
+    /// Creates the secret for `file` unless it exists.
     fn ensure_file(
         &mut self,
         tx: &mut Transaction,
@@ -119,10 +128,14 @@ impl<'a> Instance<'a> {
         content: String,
     ) -> Result<(), ApiError> {
         let base = file.replacen(REGISTRY_NAME, self.name, 1);
-        let numbered = (2_usize..).map(|number| format!("{base}-{number}"));
-        let mut names = std::iter::once(base.clone()).chain(numbered);
-        let name = names.find(|name| tx.view().by_name::<Secret>(name).is_none());
-        let annotations = name.map(|name| service_spec::annotations(&name));
+        let mut name = base.clone();
+        let mut number = 1_usize;
+        while tx.view().by_name::<Secret>(&name).is_some() {
+            number += 1;
+            name = format!("{base}-{number}");
+        }
+
+        let annotations = Some(service_spec::annotations(&name));
         let spec = SecretSpec { annotations, data: content.into_bytes(), ..SecretSpec::default() };
         let secret = Secret { id: id::random_id(), spec: Some(spec), ..Secret::default() };
         self.state.secret_ids.insert(file.to_owned(), secret.id.clone());
@@ -132,34 +145,41 @@ impl<'a> Instance<'a> {
     /// Replaces the server certificate if it is missing, has other names or is due for renewal.
     fn ensure_certificate(&mut self, tx: &mut Transaction, port: u32) -> Result<(), ApiError> {
         let is_cache = self.cache().is_some();
-        let names = match is_cache {
-            true => hosts::LOOPBACK_NAMES.map(str::to_owned).into(),
-            false => hosts::desired_names(tx.view(), &self.cluster, &self.state.extra_names),
+        let names = if is_cache {
+            hosts::LOOPBACK_NAMES.map(str::to_owned).into()
+        } else {
+            hosts::desired_names(tx.view(), &self.cluster, &self.state.extra_names)
         };
-        let renew_by = self.context.clock.now_nanos().saturating_add(time::nanos(RENEW_BEFORE));
-        let current = self.secret(tx.view(), files::CERTIFICATE);
-        let current = current.and_then(|secret| parse_certificate(&secret.data, &secret.data).ok());
-        let current = current.filter(|certificate| {
-            hosts::canonical(&certificate.names) == hosts::canonical(&names)
-                && certificate.not_after.as_ref().is_some_and(|at| time::to_nanos(at) > renew_by)
-        });
-        let certificate = match current {
+
+        let certificate = match self.usable_certificate(tx.view(), &names) {
             Some(certificate) => certificate,
             None => self.issue(tx, names.clone())?,
         };
-        if let Some(registry) = self.cluster.registry.as_mut().filter(|_| !is_cache) {
+
+        if !is_cache && let Some(registry) = &mut self.cluster.registry {
             registry.hosts = names.iter().map(|name| hosts::with_port(name, port)).collect();
             registry.certificate_expires_at = certificate.not_after;
         }
         Ok(())
     }
 
+    /// Returns the current server certificate if it has exactly `names` and is not due for renewal.
+    fn usable_certificate(&self, view: &View, names: &[String]) -> Option<IssuedCertificate> {
+        let renew_by = self.context.clock.now_nanos().saturating_add(time::nanos(RENEW_BEFORE));
+        let secret = self.secret(view, files::CERTIFICATE)?;
+        let certificate = parse_certificate(&secret.data, &secret.data).ok()?;
+
+        let has_names = hosts::canonical(&certificate.names) == hosts::canonical(names);
+        let expires_at = time::to_nanos(certificate.not_after.as_ref()?);
+        (has_names && expires_at > renew_by).then_some(certificate)
+    }
+
+    /// Issues a server certificate and stores it in a new secret. The first call creates the CA.
     fn issue(
         &mut self,
         tx: &mut Transaction,
         names: Vec<String>,
     ) -> Result<IssuedCertificate, ApiError> {
-        let internal = |error: swarm_ca::CaError| ApiError::Internal(error.to_string());
         let now = self.context.clock.now();
         if self.state.ca_key_pem.is_empty() {
             let authority = generate_authority(self.name, now).map_err(internal)?;
@@ -167,11 +187,13 @@ impl<'a> Instance<'a> {
             self.state.ca_key_pem.clone_from(&authority.key_pem);
             self.state.ca_certificate_pem = authority.certificate_pem;
         }
+
         let authority = HttpAuthority {
             certificate_pem: self.state.ca_certificate_pem.clone(),
             key_pem: self.state.ca_key_pem.clone().into(),
         };
         let issued = issue_certificate(&authority, names, now).map_err(internal)?;
+
         let content = format!("{}{}", issued.chain_pem, issued.key_pem);
         self.replace_file(tx, files::CERTIFICATE, content)?;
         Ok(issued)
@@ -184,6 +206,7 @@ impl<'a> Instance<'a> {
         if stored.is_some_and(|service| !is_owned(service, &self.state)) {
             return Err(name_conflict(self.name));
         }
+
         let current = stored.and_then(|service| service.spec.as_ref());
         let mut spec = current.or(self.state.spec.as_ref()).cloned().unwrap_or_default();
         service_spec::set_owned_fields(&mut spec, port, &self.state.secret_ids);
@@ -193,6 +216,7 @@ impl<'a> Instance<'a> {
             let applied = ServiceApplier::new(self.context).apply(tx, desired)?;
             ports::check_conflicts(&before, tx.view(), &applied.id)?;
         }
+
         self.state.spec.clone_from(&tx.view().resolve::<Service>(self.name)?.spec);
         Ok(())
     }
@@ -220,12 +244,14 @@ pub fn remove(tx: &mut Transaction, mut cluster: Cluster, name: &str) -> Result<
     let view = tx.view().clone();
     let state = cluster.keys.as_mut().and_then(|keys| keys.registries.remove(name));
     let state = state.unwrap_or_default();
+
     if let Some(stored) = view.by_name::<Service>(name).filter(|stored| is_owned(stored, &state)) {
         service::remove_one(tx, &stored.id)?;
     }
     for id in secret_ids(&view, name) {
         secret_config::remove_one::<Secret>(tx, id)?;
     }
+
     Ok(tx.update(cluster)?)
 }
 
@@ -238,10 +264,16 @@ fn is_owned(service: &Service, state: &RegistryState) -> bool {
 
 /// Returns the IDs of the current and replaced secrets of the service `name`.
 fn secret_ids<'v>(view: &'v View, name: &str) -> Vec<&'v str> {
-    let belongs = |secret: &&Secret| {
-        is_system(secret.labels()) && secret.name().split('.').next() == Some(name)
-    };
-    view.all::<Secret>().filter(belongs).map(|secret| secret.id.as_str()).collect()
+    view.all::<Secret>()
+        .filter(|secret| {
+            is_system(secret.labels()) && secret.name().split('.').next() == Some(name)
+        })
+        .map(|secret| secret.id.as_str())
+        .collect()
+}
+
+fn internal(error: swarm_ca::CaError) -> ApiError {
+    ApiError::Internal(error.to_string())
 }
 
 fn name_conflict(name: &str) -> ApiError {

@@ -22,6 +22,7 @@ pub fn annotations(name: &str) -> Annotations {
 /// Returns the initial spec of the service `name`, without the fields that [`set_owned_fields`] sets.
 pub fn build(name: &str, options: &RegistryServiceOptions) -> Result<ServiceSpec, ApiError> {
     validate(options)?;
+
     let storage = options.storage.clone();
     let storage = storage.unwrap_or_else(|| Mount { source: name.to_owned(), ..Mount::default() });
     let container = ContainerSpec {
@@ -38,6 +39,7 @@ pub fn build(name: &str, options: &RegistryServiceOptions) -> Result<ServiceSpec
     };
     let task =
         TaskSpec { container: Some(container), placement: Some(placement), ..TaskSpec::default() };
+
     // Registries can share their storage, so the old task serves requests until its replacement runs.
     let order = UpdateOrder::StartFirst.into();
     Ok(ServiceSpec {
@@ -69,10 +71,12 @@ fn validate(options: &RegistryServiceOptions) -> Result<(), ApiError> {
 /// Sets the fields that nodes depend on: the label, the published port and the secrets. Admins may change all others.
 pub fn set_owned_fields(spec: &mut ServiceSpec, port: u32, secret_ids: &BTreeMap<String, String>) {
     spec.annotations.get_or_insert_default().labels.extend(annotations("").labels);
+
     let ports = &mut spec.endpoint.get_or_insert_default().ports;
     if !ports.iter().any(|config| config.published == port) {
         ports.push(PortConfig { target: CONTAINER_PORT, published: port, ..PortConfig::default() });
     }
+
     let container = spec.task.get_or_insert_default().container.get_or_insert_default();
     for (file, id) in secret_ids {
         let reference = SecretReference { secret_id: id.clone(), ..SecretReference::default() };

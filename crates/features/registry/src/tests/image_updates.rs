@@ -14,25 +14,34 @@ use swarm_raft_store::View;
 
 use super::*;
 use crate::auto_update::problems::ImageUpdates;
-use crate::auto_update::{ImageRegistry, ImageUpdater};
+use crate::auto_update::{ImageRegistry, ImageRegistryError, ImageUpdater};
 
 /// Maps each tag to the digit that makes up its digest.
 #[derive(Default)]
 struct FakeRegistry(Mutex<BTreeMap<String, char>>);
 
 impl ImageRegistry for FakeRegistry {
-    fn list_tags<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<String>, String>> {
+    fn list_tags<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>> {
         Box::pin(async move { Ok(self.0.lock().keys().cloned().collect()) })
     }
 
-    fn digest<'a>(&'a self, image: &'a ImageQuery) -> BoxFuture<'a, Result<String, String>> {
+    fn digest<'a>(
+        &'a self,
+        image: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<String, ImageRegistryError>> {
         Box::pin(async move {
             let digit = self.0.lock().get(image.reference.tag.as_ref().unwrap()).copied();
             digit.map(digest).ok_or_else(|| "manifest unknown".into())
         })
     }
 
-    fn platforms<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<Vec<Platform>, String>> {
+    fn platforms<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<Vec<Platform>, ImageRegistryError>> {
         Box::pin(
             async move { Ok(vec![Platform { os: "linux".into(), architecture: "arm64".into() }]) },
         )

@@ -40,6 +40,7 @@ pub struct Document {
     pub references: Vec<String>,
     /// Digest of the manifest to which this one is attached.
     pub subject: Option<String>,
+    /// Whether it is a cosign signature, as opposed to an image or an attestation.
     pub is_signature: bool,
 }
 
@@ -50,12 +51,14 @@ impl Document {
         if json.config.is_none() && json.manifests.is_none() {
             return None;
         }
+
         let predicate = json.annotations.and_then(|annotations| annotations.predicate_type);
         let is_attestation = predicate.is_some_and(|predicate| predicate != SIGNATURE_PREDICATE);
         let is_signature = json.layers.iter().flatten().any(|layer| {
             let media_type = &layer.media_type;
             media_type == SIMPLE_SIGNING || (media_type.starts_with(BUNDLE) && !is_attestation)
         });
+
         let lists = json.layers.into_iter().chain(json.manifests).flatten();
         let references: Vec<String> = lists.chain(json.config).map(|entry| entry.digest).collect();
         let subject = json.subject.map(|subject| subject.digest).filter(|text| is_digest(text));

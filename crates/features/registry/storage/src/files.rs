@@ -21,31 +21,35 @@ pub struct Files(Root);
 impl Files {
     /// Opens `subpath` of the trusted directory `path`.
     pub fn open(path: &Path, subpath: &Path) -> Result<Self> {
-        let open = || {
-            let dir = Root::open(path)?.resolve(Path::new(".").join(subpath))?;
-            Ok(Root::from_fd(dir).with_resolver_flags(ResolverFlags::NO_SYMLINKS))
-        };
-        let name = path.to_string_lossy();
-        open().map(Self).map_err(|error| StorageError::io("open", &name, to_io(error)))
+        let dir = Root::open(path)
+            .and_then(|root| root.resolve(Path::new(".").join(subpath)))
+            .map_err(|error| StorageError::io("open", &path.to_string_lossy(), to_io(error)))?;
+        Ok(Self(Root::from_fd(dir).with_resolver_flags(ResolverFlags::NO_SYMLINKS)))
     }
 
     /// Returns the names in a directory, except those that are not UTF-8.
     pub fn list(&self, path: &str) -> Result<Vec<String>> {
         let dir = self.0.open_subpath(path, OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY);
         let Some(dir) = unless_missing("list", path, dir)? else { return Ok(Vec::new()) };
+
         let failed = |error: rustix::io::Errno| StorageError::io("list", path, error.into());
         let mut names = Vec::new();
         for entry in Dir::new(dir).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            let name = entry.file_name().to_str().ok().filter(|name| !matches!(*name, "." | ".."));
-            names.extend(name.map(str::to_owned));
+            if let Ok(name) = entry.file_name().to_str()
+                && !matches!(name, "." | "..")
+            {
+                names.push(name.to_owned());
+            }
             if names.len() > MAX_DIRECTORY_ENTRIES {
                 return Err(StorageError::TooLarge(MAX_DIRECTORY_ENTRIES));
             }
         }
+
         Ok(names)
     }
 
+    /// Returns the metadata of a file or directory, or `None` if it is missing.
     pub fn metadata(&self, path: &str) -> Result<Option<Metadata>> {
         let file = unless_missing("open", path, self.0.open_subpath(path, OpenFlags::O_PATH))?;
         let metadata = file.as_ref().map(File::metadata).transpose();
@@ -55,16 +59,10 @@ impl Files {
     /// Returns at most `limit` bytes of a regular file.
     pub fn read(&self, path: &str, limit: u64) -> Result<Option<Vec<u8>>> {
         let file = unless_missing("open", path, self.0.open_subpath(path, OpenFlags::O_PATH))?;
-        let read = |file: File| {
-            if !file.metadata()?.is_file() {
-                return Err(io::Error::other("not a regular file"));
-            }
-            let file = Handle::from_fd(file).reopen(OpenFlags::O_RDONLY).map_err(to_io)?;
-            let mut bytes = Vec::new();
-            file.take(limit).read_to_end(&mut bytes)?;
-            Ok(bytes)
-        };
-        file.map(read).transpose().map_err(|error| StorageError::io("read", path, error))
+        let Some(file) = file else { return Ok(None) };
+        read_regular_file(file, limit)
+            .map(Some)
+            .map_err(|error| StorageError::io("read", path, error))
     }
 
     /// Returns whether `from` existed.
@@ -85,6 +83,19 @@ impl Files {
             result => unless_missing("delete", path, result).map(drop),
         }
     }
+}
+
+/// Reads a file that was opened with `O_PATH`. It is opened for reading only once its type is
+/// known, because opening a FIFO would block.
+fn read_regular_file(file: File, limit: u64) -> io::Result<Vec<u8>> {
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+
+    let file = Handle::from_fd(file).reopen(OpenFlags::O_RDONLY).map_err(to_io)?;
+    let mut bytes = Vec::new();
+    file.take(limit).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn unless_missing<T>(

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use swarm_api::{RegistryGarbage, RegistryImageUse};
 
-use crate::graph::{Digests, GRACE_PERIOD, Graph, PUSH_IDLE_TIME, is_within};
+use crate::graph::{Digests, Graph, PUSH_IDLE_TIME, is_within};
 use crate::inventory::{Inventory, State};
 
 /// Entries of the storage that nothing needs. Links are pairs of a repository and a digest.
@@ -19,9 +19,13 @@ pub struct Garbage<'a> {
 }
 
 impl<'a> Garbage<'a> {
+    /// Selects the garbage of all repositories, which share their blobs.
     pub fn find(inventory: &'a Inventory, uses: &'a [RegistryImageUse], now: SystemTime) -> Self {
         let mut garbage = Self::default();
-        let (mut needed, mut released) = (Digests::new(), Digests::new());
+
+        // A repository either needs a blob that it links, or releases it.
+        let mut needed = Digests::new();
+        let mut released = Digests::new();
         for (name, repository) in &inventory.repositories {
             let graph = Graph::new(name, repository, uses);
             let kept = garbage.add_repository(&graph, now);
@@ -29,39 +33,50 @@ impl<'a> Garbage<'a> {
             released.extend(linked.map(String::as_str).filter(|digest| !kept.contains(digest)));
             needed.extend(kept);
         }
-        // A push writes a blob before it links it.
-        let unneeded = inventory.blobs.iter().filter(|(digest, blob)| {
+
+        for (digest, blob) in &inventory.blobs {
+            let digest = digest.as_str();
+
+            // A push writes a blob before it links it, so a new blob without any link is kept.
             let is_new = !blob.is_hidden && is_within(blob.written_at, PUSH_IDLE_TIME, now);
-            !needed.contains(digest.as_str()) && (released.contains(digest.as_str()) || !is_new)
-        });
-        garbage.blobs = unneeded.map(|(digest, _)| digest.as_str()).collect();
+            let awaits_link = is_new && !released.contains(digest);
+            if !needed.contains(digest) && !awaits_link {
+                garbage.blobs.insert(digest);
+            }
+        }
+
         garbage
     }
 
     /// Adds the links of a repository that are garbage, and returns the digests that it needs.
     fn add_repository(&mut self, graph: &Graph<'a>, now: SystemTime) -> Digests<'a> {
-        let (name, repository) = (graph.name, graph.repository);
+        let name = graph.name;
+        let repository = graph.repository;
         let layers = repository.layers.keys().map(String::as_str);
         let manifests = repository.manifests.keys().map(String::as_str);
         if graph.is_busy(now) {
             self.busy.insert(name);
             return graph.content(layers.chain(manifests));
         }
+
         let mut kept = needed_content(graph);
         kept.extend(revived(graph));
-        let is_opaque = |digest: &&str| {
-            let manifest = repository.manifests.get(*digest);
-            manifest.is_some_and(|m| m.state != State::Deleted && m.document.is_none())
-        };
-        let has_unknown_references = kept.iter().any(is_opaque);
-        let protected = repository.layers.iter().filter(|(digest, link)| {
-            let time = link.written_at;
-            has_unknown_references
-                || (graph.is_unfinished(digest, time) && is_within(time, GRACE_PERIOD, now))
-        });
-        kept.extend(protected.map(|(digest, _)| digest.as_str()));
-        self.layers.extend(layers.filter(|d| !kept.contains(d)).map(|digest| (name, digest)));
-        self.manifests.extend(manifests.filter(|d| !kept.contains(d)).map(|d| (name, d)));
+
+        // A manifest of an unknown format may reference any layer of the repository.
+        let has_unknown_references = kept
+            .iter()
+            .filter_map(|digest| repository.manifests.get(*digest))
+            .any(|manifest| manifest.state != State::Deleted && manifest.document.is_none());
+        for (digest, link) in &repository.layers {
+            if has_unknown_references || graph.is_in_grace_period(digest, link.written_at, now) {
+                kept.insert(digest);
+            }
+        }
+
+        self.layers
+            .extend(layers.filter(|digest| !kept.contains(digest)).map(|digest| (name, digest)));
+        self.manifests
+            .extend(manifests.filter(|digest| !kept.contains(digest)).map(|digest| (name, digest)));
         kept
     }
 

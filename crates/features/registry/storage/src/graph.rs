@@ -32,6 +32,7 @@ pub struct Graph<'a> {
     held: HashSet<&'a str>,
     /// Users by the digest to which their reference resolves.
     pub users: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// The references to this repository, each with the descriptions of its users.
     pub uses: Vec<(&'a RegistryImageName, &'a [String])>,
 }
 
@@ -47,6 +48,7 @@ impl<'a> Graph<'a> {
             users: BTreeMap::new(),
             uses: uses.filter(|(image, _)| image.repository == name).collect(),
         };
+
         for (digest, manifest) in &repository.manifests {
             if let Some(subject) = manifest.subject() {
                 graph.attachments.entry(subject).or_default().push(digest);
@@ -58,17 +60,22 @@ impl<'a> Graph<'a> {
                 }
             }
         }
+
         for tag in &repository.tags {
             if let Some(subject) = graph.subject_of(tag) {
                 graph.attachments.entry(subject).or_default().push(&tag.digest);
             }
-            tag.history.iter().for_each(|(digest, time)| graph.add_reference(digest, *time));
+            for (digest, time) in &tag.history {
+                graph.add_reference(digest, *time);
+            }
         }
+
         for (image, users) in graph.uses.clone() {
             if let Some(digest) = graph.resolve(image) {
                 graph.users.entry(digest).or_default().extend(users.iter().map(String::as_str));
             }
         }
+
         graph
     }
 
@@ -106,7 +113,8 @@ impl<'a> Graph<'a> {
         state: State,
     ) -> impl Iterator<Item = (&'a str, &'a Manifest)> + use<'a> {
         let all = self.repository.manifests.iter();
-        all.filter(move |(_, m)| m.state == state).map(|(digest, m)| (digest.as_str(), m))
+        all.filter(move |(_, manifest)| manifest.state == state)
+            .map(|(digest, manifest)| (digest.as_str(), manifest))
     }
 
     pub fn state(&self, digest: &str) -> Option<State> {
@@ -135,33 +143,53 @@ impl<'a> Graph<'a> {
 
     /// Returns the visible manifests that no tag references, and that are not part of another image or attached to it.
     pub fn untagged_images(&self) -> impl Iterator<Item = (&'a str, &'a Manifest)> + use<'a> {
-        let mut excluded: Digests<'a> = self.visible_tags().map(|t| t.digest.as_str()).collect();
+        let mut excluded: Digests<'a> =
+            self.visible_tags().map(|tag| tag.digest.as_str()).collect();
+
+        // Signing an image again moves its signature tag. The earlier manifests are not images
+        // either.
         for tag in self.repository.tags.iter().filter(|tag| self.subject_of(tag).is_some()) {
             excluded.extend(tag.history.keys().map(String::as_str));
         }
+
         for (digest, _) in self.manifests(State::Visible) {
             excluded.extend(self.children(digest).chain(self.attachments(digest)));
         }
+
         self.manifests(State::Visible).filter(move |(digest, _)| !excluded.contains(digest))
     }
 
     /// Returns whether the manifest or tag that should reference something pushed at `time` has not followed yet.
     pub fn is_unfinished(&self, digest: &str, time: SystemTime) -> bool {
         let subject = self.repository.manifests.get(digest).and_then(Manifest::subject);
-        subject.and_then(|subject| self.state(subject)).is_none()
+        let has_subject = subject.is_some_and(|subject| self.state(subject).is_some());
+        let is_referenced_since =
+            self.referenced_at.get(digest).is_some_and(|referenced_at| *referenced_at >= time);
+
+        !has_subject
+            && !is_referenced_since
             && !self.held.contains(digest)
             && !self.users.contains_key(digest)
-            && self.referenced_at.get(digest).is_none_or(|referenced_at| *referenced_at < time)
+    }
+
+    /// Returns whether something pushed at `time` is kept, because its push may still be completed.
+    pub fn is_in_grace_period(&self, digest: &str, time: SystemTime, now: SystemTime) -> bool {
+        self.is_unfinished(digest, time) && is_within(time, GRACE_PERIOD, now)
     }
 
     /// Returns whether a push is in progress. Its client may have skipped any layer or manifest of the repository.
     pub fn is_busy(&self, now: SystemTime) -> bool {
-        let is_recent = |time| is_within(time, PUSH_IDLE_TIME, now);
-        let layers = self.repository.layers.iter().map(|(d, link)| (d.as_str(), link.written_at));
-        let manifests = self.manifests(State::Visible).map(|(digest, m)| (digest, m.pushed_at));
-        let mut pushed = layers.chain(manifests);
-        self.repository.uploaded_at.is_some_and(is_recent)
-            || pushed.any(|(digest, time)| is_recent(time) && self.is_unfinished(digest, time))
+        if self.repository.uploaded_at.is_some_and(|time| is_within(time, PUSH_IDLE_TIME, now)) {
+            return true;
+        }
+
+        let layers =
+            self.repository.layers.iter().map(|(digest, link)| (digest.as_str(), link.written_at));
+        let manifests =
+            self.manifests(State::Visible).map(|(digest, manifest)| (digest, manifest.pushed_at));
+        layers.chain(manifests).any(|(digest, time)| {
+            is_within(time, PUSH_IDLE_TIME, now) && self.is_unfinished(digest, time)
+        })
     }
 
     pub fn image_name(&self, tag: &str, digest: &str) -> RegistryImageName {
@@ -169,11 +197,13 @@ impl<'a> Graph<'a> {
     }
 }
 
+/// Returns `roots` and all digests that are reachable from them through `next`.
 fn traverse<'a>(
     roots: impl IntoIterator<Item = &'a str>,
     next: impl Fn(&str) -> Vec<&'a str>,
 ) -> Digests<'a> {
-    let (mut pending, mut found) = (Vec::from_iter(roots), Digests::new());
+    let mut pending = Vec::from_iter(roots);
+    let mut found = Digests::new();
     while let Some(digest) = pending.pop() {
         if found.insert(digest) {
             pending.extend(next(digest));

@@ -83,17 +83,29 @@ impl Inventory {
     pub fn read(files: &Files) -> Result<Self> {
         let mut reader = Reader { files, entries: 0 };
         let mut inventory = Self { blobs: reader.blobs()?, ..Self::default() };
+
+        // Repositories nest: the directory of `shop` can contain that of `shop/web`. The entries
+        // that belong to a repository itself start with an underscore.
         let mut pending = reader.list(layout::REPOSITORIES)?;
         while let Some(name) = pending.pop() {
-            let entries = reader.list(&repository_path(&name, ""))?;
-            let (own, nested): (Vec<_>, Vec<_>) = entries.iter().partition(|e| e.starts_with('_'));
-            let nested = nested.into_iter().map(|entry| format!("{name}/{entry}"));
-            pending.extend(nested.filter(|name| name.len() <= MAX_NAME_LEN));
-            if !own.is_empty() {
+            let mut is_repository = false;
+            for entry in reader.list(&repository_path(&name, ""))? {
+                if entry.starts_with('_') {
+                    is_repository = true;
+                    continue;
+                }
+                let nested = format!("{name}/{entry}");
+                if nested.len() <= MAX_NAME_LEN {
+                    pending.push(nested);
+                }
+            }
+
+            if is_repository {
                 let repository = reader.repository(&name)?;
                 inventory.repositories.insert(name, repository);
             }
         }
+
         Ok(inventory)
     }
 
@@ -133,7 +145,9 @@ impl Reader<'_> {
         let mut blobs = BTreeMap::new();
         for prefix in self.list(layout::BLOBS)? {
             for digest in self.digests(&format!("{}/{prefix}", layout::BLOBS))? {
-                blobs.extend(stat(self.files, &Entry::blob(&digest))?.map(|blob| (digest, blob)));
+                if let Some(blob) = stat(self.files, &Entry::blob(&digest))? {
+                    blobs.insert(digest, blob);
+                }
             }
         }
         Ok(blobs)
@@ -141,20 +155,26 @@ impl Reader<'_> {
 
     fn repository(&mut self, name: &str) -> Result<Repository> {
         let mut repository = Repository::default();
+
         let uploads = repository_path(name, layout::UPLOADS);
         for upload in self.list(&uploads)? {
             for path in [format!("{uploads}/{upload}"), format!("{uploads}/{upload}/data")] {
                 repository.uploaded_at = repository.uploaded_at.max(written_at(self.files, &path)?);
             }
         }
+
         for digest in self.digests(&repository_path(name, layout::LAYERS))? {
-            let link = stat(self.files, &Entry::layer(name, &digest))?;
-            repository.layers.extend(link.map(|link| (digest, link)));
+            if let Some(link) = stat(self.files, &Entry::layer(name, &digest))? {
+                repository.layers.insert(digest, link);
+            }
         }
+
         for digest in self.digests(&repository_path(name, layout::REVISIONS))? {
-            let manifest = self.manifest(name, &digest)?;
-            repository.manifests.extend(manifest.map(|manifest| (digest, manifest)));
+            if let Some(manifest) = self.manifest(name, &digest)? {
+                repository.manifests.insert(digest, manifest);
+            }
         }
+
         for tag in self.list(&repository_path(name, layout::TAGS))? {
             self.add_tag(&mut repository, &Entry::tag(name, &tag).visible, &tag, false)?;
         }
@@ -162,6 +182,7 @@ impl Reader<'_> {
         for tag in entries.iter().filter_map(|entry| entry.strip_suffix(layout::HIDDEN_SUFFIX)) {
             self.add_tag(&mut repository, &Entry::tag(name, tag).hidden, tag, true)?;
         }
+
         Ok(repository)
     }
 
@@ -172,11 +193,13 @@ impl Reader<'_> {
             Some(link) => (State::Visible, Some(link.written_at)),
             None => (State::Deleted, written_at(self.files, &entry.dir.unwrap_or_default())?),
         };
+
         let blob = Entry::blob(digest);
         let bytes = match self.files.read(&blob.visible, MAX_MANIFEST_SIZE)? {
             None => self.files.read(&blob.hidden, MAX_MANIFEST_SIZE)?,
             bytes => bytes,
         };
+
         let document = bytes.and_then(|bytes| Document::parse(&bytes));
         self.count(document.as_ref().map_or(0, |document| document.references.len()))?;
         Ok(pushed_at.map(|pushed_at| Manifest { state, pushed_at, document }))
@@ -196,12 +219,16 @@ impl Reader<'_> {
             repository.uploaded_at = repository.uploaded_at.max(time);
             return Ok(());
         };
+
         let mut history = BTreeMap::from([(digest.clone(), pushed_at)]);
         let history_dir = format!("{dir}/{}", layout::TAG_HISTORY);
         for earlier in self.digests(&history_dir)?.into_iter().filter(|entry| *entry != digest) {
             let link = format!("{history_dir}/{}/link", layout::hex(&earlier));
-            history.extend(written_at(self.files, &link)?.map(|time| (earlier, time)));
+            if let Some(time) = written_at(self.files, &link)? {
+                history.insert(earlier, time);
+            }
         }
+
         repository.tags.push(Tag { name: name.to_owned(), digest, pushed_at, is_hidden, history });
         Ok(())
     }
@@ -211,18 +238,24 @@ impl Reader<'_> {
 pub fn read_tag(files: &Files, dir: &str) -> Result<Option<(String, SystemTime)>> {
     let link = format!("{dir}/current/link");
     let text = files.read(&link, MAX_LINK_SIZE)?.and_then(|bytes| String::from_utf8(bytes).ok());
-    Ok(text.filter(|text| layout::is_digest(text)).zip(written_at(files, &link)?))
+    let digest = text.filter(|text| layout::is_digest(text));
+    let pushed_at = written_at(files, &link)?;
+    Ok(digest.zip(pushed_at))
 }
 
 pub fn written_at(files: &Files, path: &str) -> Result<Option<SystemTime>> {
     Ok(files.metadata(path)?.as_ref().map(modified))
 }
 
+/// Returns the visible file of `entry` or, if that is missing, the hidden one.
 fn stat(files: &Files, entry: &Entry) -> Result<Option<Blob>> {
     for (path, is_hidden) in [(&entry.visible, false), (&entry.hidden, true)] {
         if let Some(metadata) = files.metadata(path)? {
-            let (size, written_at) = (metadata.len(), modified(&metadata));
-            return Ok(Some(Blob { size, written_at, is_hidden }));
+            return Ok(Some(Blob {
+                size: metadata.len(),
+                written_at: modified(&metadata),
+                is_hidden,
+            }));
         }
     }
     Ok(None)

@@ -72,8 +72,11 @@ impl Entry {
     }
 
     fn file(dir: String, name: &str) -> Self {
-        let (visible, hidden) = (format!("{dir}/{name}"), format!("{dir}/{name}{HIDDEN_SUFFIX}"));
-        Self { visible, hidden, dir: Some(dir) }
+        Self {
+            visible: format!("{dir}/{name}"),
+            hidden: format!("{dir}/{name}{HIDDEN_SUFFIX}"),
+            dir: Some(dir),
+        }
     }
 
     /// Hides the entry unless it is already hidden.
@@ -96,6 +99,9 @@ impl Entry {
     /// Deletes the hidden entry. Never deletes anything that the registry can find.
     pub fn delete(&self, files: &Files) -> Result<()> {
         files.delete(&self.hidden)?;
-        self.dir.as_ref().map_or(Ok(()), |dir| files.delete_if_empty(dir))
+        match &self.dir {
+            Some(dir) => files.delete_if_empty(dir),
+            None => Ok(()),
+        }
     }
 }

@@ -59,15 +59,19 @@ impl Storage {
 
     /// Removes a tag or digest. Removes the image and its signatures unless another tag or an index references it.
     pub fn remove(&self, image: &RegistryImageName) -> Result<RemoveRegistryImageResponse> {
-        let (inventory, name) = (Inventory::read(&self.files)?, &image.repository);
-        let repository = inventory.repositories.get(name);
-        let repository = repository.ok_or_else(|| StorageError::NotFound(image.to_string()))?;
+        let inventory = Inventory::read(&self.files)?;
+        let name = &image.repository;
+        let Some(repository) = inventory.repositories.get(name) else {
+            return Err(StorageError::NotFound(image.to_string()));
+        };
+
         let graph = Graph::new(name, repository, &self.uses);
         let (removal, is_deleted) = Removal::of_image(&graph, image)?;
         if !removal.apply(&self.files, name)? {
             let users = vec!["a push in progress".to_owned()];
             return Err(StorageError::InUse { image: image.to_string(), users });
         }
+
         let digest = &removal.images.first().unwrap_or(image).digest;
         let deleted = is_deleted.then(|| graph.image_name("", digest));
         Ok(RemoveRegistryImageResponse { untagged: removal.images, deleted })
@@ -81,18 +85,22 @@ impl Storage {
         dry_run: bool,
         now: SystemTime,
     ) -> Result<RegistryGarbage> {
-        let (mut inventory, mut removed) = (Inventory::read(&self.files)?, Vec::new());
+        let mut inventory = Inventory::read(&self.files)?;
+        let mut removed = Vec::new();
+
         for (name, repository) in &mut inventory.repositories {
             let graph = Graph::new(name, repository, &self.uses);
             if graph.is_busy(now) {
                 continue;
             }
+
             let removal = Removal::of_expired(&graph, rule_for(rules, name), now);
             if dry_run || removal.apply(&self.files, name)? {
                 removal.simulate(repository);
                 removed.extend(removal.images);
             }
         }
+
         let garbage = Garbage::find(&inventory, &self.uses, now);
         Ok(RegistryGarbage { removed, ..garbage.report(&inventory) })
     }

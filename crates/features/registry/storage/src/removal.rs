@@ -10,7 +10,7 @@ use swarm_image::attachment_subject;
 
 use crate::error::{Result, StorageError};
 use crate::files::Files;
-use crate::graph::{Digests, GRACE_PERIOD, Graph, is_within};
+use crate::graph::{Digests, Graph, is_within};
 use crate::inventory::{self, Repository, State, Tag};
 use crate::layout::Entry;
 
@@ -29,40 +29,63 @@ impl Removal {
     pub fn of_expired(graph: &Graph<'_>, rule: Option<&RetentionRule>, now: SystemTime) -> Self {
         let period = rule.and_then(|rule| rule.keep_within.as_ref()).map(to_std);
         let is_recent = |time| period.is_some_and(|period| is_within(time, period, now));
-        let mut expired = rule.map_or_else(Vec::new, |rule| surplus_tags(graph, rule));
+
+        let mut expired = match rule {
+            Some(rule) => surplus_tags(graph, rule),
+            None => Vec::new(),
+        };
         expired.retain(|tag| !is_recent(tag.pushed_at) && !graph.users.contains_key(&*tag.digest));
-        let kept = graph.untagged_images().filter(|(digest, manifest)| {
-            let time = manifest.pushed_at;
-            is_recent(time)
-                || (graph.is_unfinished(digest, time) && is_within(time, GRACE_PERIOD, now))
-        });
-        let mut removal = Self::new(graph, &expired, kept.map(|(digest, _)| digest).collect());
-        let removed: Digests<'_> = removal.manifests.iter().map(|entry| &*entry.0).collect();
-        let untagged = graph.untagged_images().filter(|(digest, _)| removed.contains(digest));
-        let untagged: Vec<_> = untagged.map(|(digest, _)| graph.image_name("", digest)).collect();
-        removal.images.extend(untagged);
+
+        let mut kept_untagged = Vec::new();
+        for (digest, manifest) in graph.untagged_images() {
+            if is_recent(manifest.pushed_at)
+                || graph.is_in_grace_period(digest, manifest.pushed_at, now)
+            {
+                kept_untagged.push(digest);
+            }
+        }
+        let mut removal = Self::new(graph, &expired, kept_untagged);
+
+        // So far, `images` lists only the tags.
+        let removed: Digests<'_> =
+            removal.manifests.iter().map(|(digest, _)| digest.as_str()).collect();
+        for (digest, _) in graph.untagged_images() {
+            if removed.contains(digest) {
+                removal.images.push(graph.image_name("", digest));
+            }
+        }
+
         removal
     }
 
     /// Selects a tag, or all tags of a digest, and the image unless something else references it. Also returns whether the
     /// image is selected.
     pub fn of_image(graph: &Graph<'_>, image: &RegistryImageName) -> Result<(Self, bool)> {
-        let matches = |wanted: &str, actual: &str| wanted.is_empty() || wanted == actual;
-        let is_named = |t: &&Tag| matches(&image.tag, &t.name) && matches(&image.digest, &t.digest);
-        let tags: Vec<&Tag> = graph.visible_tags().filter(is_named).collect();
+        let is_by_digest = image.tag.is_empty();
+        let tags: Vec<&Tag> = graph
+            .visible_tags()
+            .filter(|tag| is_by_digest || tag.name == image.tag)
+            .filter(|tag| image.digest.is_empty() || tag.digest == image.digest)
+            .collect();
         let digest = tags.first().map_or(&*image.digest, |tag| &*tag.digest);
-        if tags.is_empty() && (!image.tag.is_empty() || graph.state(digest) != Some(State::Visible))
-        {
+
+        let exists =
+            !tags.is_empty() || (is_by_digest && graph.state(digest) == Some(State::Visible));
+        if !exists {
             return Err(StorageError::NotFound(image.to_string()));
         }
         check_unused(graph, image, digest, &tags)?;
+
+        // Everything outside of this image stays, even if it has no tag.
         let own = graph.closure([digest]);
         let others = graph.manifests(State::Visible).map(|(digest, _)| digest);
         let others = others.filter(|other| !own.contains(other)).collect();
         let removal = Self::new(graph, &tags, others);
+
+        // Removing only a tag succeeds even if the image stays. A request for a digest does not.
         let is_removed = removal.manifests.iter().any(|(removed, _)| removed == digest);
         let is_attachment = tags.iter().any(|tag| graph.subject_of(tag).is_some());
-        if is_attachment || (!is_removed && image.tag.is_empty()) {
+        if is_attachment || (is_by_digest && !is_removed) {
             return Err(StorageError::Referenced(image.to_string()));
         }
         Ok((removal, is_removed))
@@ -74,18 +97,27 @@ impl Removal {
         let remaining = graph.image_tags().filter(|tag| !names.contains(&*tag.name));
         roots.extend(remaining.map(|tag| &*tag.digest).chain(graph.users.keys().copied()));
         let kept = graph.closure(roots);
-        let is_orphaned = |tag: &&Tag| graph.subject_of(tag).is_some_and(|s| !kept.contains(s));
-        let all_tags = tags.iter().copied().chain(graph.visible_tags().filter(is_orphaned));
-        let manifests = graph.manifests(State::Visible).filter(|(d, _)| !kept.contains(d));
+
+        // The tags of signatures and attestations are removed with their subject.
+        let orphaned = graph
+            .visible_tags()
+            .filter(|tag| graph.subject_of(tag).is_some_and(|subject| !kept.contains(subject)));
+        let all_tags = tags.iter().copied().chain(orphaned);
+        let manifests =
+            graph.manifests(State::Visible).filter(|(digest, _)| !kept.contains(digest));
+
         Self {
             tags: all_tags.map(|tag| (tag.name.clone(), tag.pushed_at)).collect(),
-            manifests: manifests.map(|(digest, m)| (digest.to_owned(), m.pushed_at)).collect(),
+            manifests: manifests
+                .map(|(digest, manifest)| (digest.to_owned(), manifest.pushed_at))
+                .collect(),
             images: tags.iter().map(|tag| graph.image_name(&tag.name, &tag.digest)).collect(),
         }
     }
 
     /// Hides the selection. Returns `false` and changes nothing if a part of it has been pushed again in the meantime.
     pub fn apply(&self, files: &Files, repository: &str) -> Result<bool> {
+        // Each entry comes with the path that its link has once it is hidden.
         let tags = self.tags.iter().map(|(name, time)| {
             let entry = Entry::tag(repository, name);
             (format!("{}/current/link", entry.hidden), entry, time)
@@ -94,12 +126,17 @@ impl Removal {
             let entry = Entry::manifest(repository, digest);
             (entry.hidden.clone(), entry, time)
         });
+
         let mut hidden = Vec::new();
         for (link, entry, pushed_at) in tags.chain(manifests) {
             entry.hide(files)?;
             hidden.push(entry);
+
+            // The time is compared after the rename, when no push can change the link anymore.
             if inventory::written_at(files, &link)? != Some(*pushed_at) {
-                hidden.iter().rev().try_for_each(|entry| entry.restore(files))?;
+                for entry in hidden.iter().rev() {
+                    entry.restore(files)?;
+                }
                 return Ok(false);
             }
         }
@@ -108,12 +145,15 @@ impl Removal {
 
     /// Hides the selection in a snapshot only.
     pub fn simulate(&self, repository: &mut Repository) {
-        let names: Digests<'_> = self.tags.iter().map(|entry| &*entry.0).collect();
+        let names: Digests<'_> = self.tags.iter().map(|(name, _)| name.as_str()).collect();
         for tag in &mut repository.tags {
             tag.is_hidden |= names.contains(&*tag.name);
         }
+
         for (digest, _) in &self.manifests {
-            repository.manifests.entry(digest.clone()).and_modify(|m| m.state = State::Hidden);
+            if let Some(manifest) = repository.manifests.get_mut(digest) {
+                manifest.state = State::Hidden;
+            }
         }
     }
 }
@@ -121,19 +161,32 @@ impl Removal {
 /// Returns the tags that match no pattern of `rule`, except those of the images that were pushed last. Signatures of images
 /// in other repositories never expire.
 fn surplus_tags<'a>(graph: &Graph<'a>, rule: &RetentionRule) -> Vec<&'a Tag> {
-    let patterns: Vec<_> = rule.keep_tags.iter().map(|p| Glob::parse_text_pattern(p)).collect();
-    let is_exempt = |tag: &Tag| {
-        attachment_subject(&tag.name).is_some_and(|subject| subject != tag.digest)
-            || patterns.iter().any(|glob| glob.as_ref().map_or(true, |g| g.matches(&tag.name)))
-    };
-    let mut tags: Vec<&Tag> = graph.image_tags().filter(|tag| !is_exempt(tag)).collect();
+    let patterns: Vec<_> =
+        rule.keep_tags.iter().map(|pattern| Glob::parse_text_pattern(pattern)).collect();
+
+    let mut tags: Vec<&Tag> = Vec::new();
+    for tag in graph.image_tags() {
+        let is_attachment =
+            attachment_subject(&tag.name).is_some_and(|subject| subject != tag.digest);
+        let matches_pattern = patterns.iter().any(|pattern| match pattern {
+            Ok(glob) => glob.matches(&tag.name),
+            // An invalid pattern keeps everything.
+            Err(_) => true,
+        });
+        if !is_attachment && !matches_pattern {
+            tags.push(tag);
+        }
+    }
     tags.sort_by_key(|tag| Reverse((tag.pushed_at, tag.name.clone())));
+
+    // The rule counts images, so several tags of one digest count once.
     let mut newest = Digests::new();
     for tag in &tags {
         if newest.len() < rule.keep_last as usize {
             newest.insert(&*tag.digest);
         }
     }
+
     tags.iter().copied().filter(|tag| !newest.contains(&*tag.digest)).collect()
 }
 
@@ -146,15 +199,21 @@ fn check_unused(
 ) -> Result<()> {
     let is_removed = |name: &str| tags.iter().any(|tag| tag.name == name);
     let keeps_tag = graph.visible_tags().any(|tag| tag.digest == digest && !is_removed(&tag.name));
-    let blocking = graph.uses.iter().filter(|(used, _)| match used.digest.as_str() {
-        "" => is_removed(&used.tag),
-        pinned => pinned == digest && (!keeps_tag || is_removed(&used.tag)),
-    });
-    let mut blocking = blocking.peekable();
-    if blocking.peek().is_none() {
+
+    let blocking: Vec<_> = graph
+        .uses
+        .iter()
+        .filter(|(used, _)| match used.digest.as_str() {
+            "" => is_removed(&used.tag),
+            pinned => pinned == digest && (!keeps_tag || is_removed(&used.tag)),
+        })
+        .collect();
+    if blocking.is_empty() {
         return Ok(());
     }
-    let users: Digests<'_> = blocking.flat_map(|entry| entry.1).map(String::as_str).collect();
+
+    let users: Digests<'_> =
+        blocking.into_iter().flat_map(|(_, users)| *users).map(String::as_str).collect();
     let users = users.into_iter().map(str::to_owned).collect();
     Err(StorageError::InUse { image: image.to_string(), users })
 }

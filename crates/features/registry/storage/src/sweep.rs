@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::files::Files;
 use crate::garbage::{Garbage, needed_content, revived};
 use crate::graph::Graph;
-use crate::inventory::{Inventory, State};
+use crate::inventory::{Inventory, Repository, State, Tag};
 use crate::layout::{self, Entry};
 
 /// Directories of a repository that remain when it is empty, children first.
@@ -35,25 +35,38 @@ pub fn run(
     wait: impl FnOnce(),
 ) -> Result<SweepResponse> {
     let mut restored = restore_needed(files, &Inventory::read(files)?, uses)?;
+
+    // Hide the garbage, so that no further request can find it.
     let before = Inventory::read(files)?;
     let candidates = Garbage::find(&before, uses, now);
     for (repository, digest) in &candidates.layers {
         Entry::layer(repository, digest).hide(files)?;
     }
-    candidates.blobs.iter().try_for_each(|digest| Entry::blob(digest).hide(files))?;
+    for digest in &candidates.blobs {
+        Entry::blob(digest).hide(files)?;
+    }
     if !candidates.layers.is_empty() || !candidates.blobs.is_empty() {
         wait();
     }
+
+    // Only what is garbage in both snapshots is deleted. The rest is restored.
     let after = Inventory::read(files)?;
     let mut garbage = Garbage::find(&after, uses, now);
     garbage.manifests.retain(|link| candidates.manifests.contains(link));
     garbage.layers.retain(|link| candidates.layers.contains(link));
-    garbage.blobs.retain(|d| candidates.blobs.contains(d) && after.blobs[*d].is_hidden);
+    garbage
+        .blobs
+        .retain(|digest| candidates.blobs.contains(digest) && after.blobs[*digest].is_hidden);
     restore_data(files, &after, &garbage)?;
     restored.extend(restore_needed(files, &after, uses)?);
-    // Blobs that were uploaded again have a hidden copy.
-    candidates.blobs.iter().try_for_each(|digest| Entry::blob(digest).delete(files))?;
+
+    // This covers all candidates, because a blob that was uploaded again is not garbage, but still
+    // has a hidden copy.
+    for digest in &candidates.blobs {
+        Entry::blob(digest).delete(files)?;
+    }
     delete_links(files, &after, &garbage)?;
+
     Ok(SweepResponse { garbage: Some(garbage.report(&after)), restored })
 }
 
@@ -64,6 +77,7 @@ fn restore_data(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> 
             Entry::blob(digest).restore(files)?;
         }
     }
+
     for (name, repository) in &inventory.repositories {
         for (digest, link) in &repository.layers {
             if link.is_hidden && !garbage.layers.contains(&(name.as_str(), digest.as_str())) {
@@ -84,28 +98,47 @@ fn restore_needed(
     let mut images = Vec::new();
     for (name, repository) in &inventory.repositories {
         let graph = Graph::new(name, repository, uses);
-        let is_hidden = |digest: &&str| graph.state(digest) == Some(State::Hidden);
         let restored = revived(&graph);
-        let (hidden, needed) = (restored.iter().copied().filter(is_hidden), needed_content(&graph));
-        images.extend(hidden.clone().map(|digest| graph.image_name("", digest)));
-        let (subjects, attached): (Vec<_>, Vec<_>) = hidden.partition(|d| needed.contains(d));
-        let restore = |digest| Entry::manifest(name, digest).restore(files);
-        attached.into_iter().try_for_each(restore)?;
+        let needed = needed_content(&graph);
+
+        let mut subjects = Vec::new();
+        for &digest in &restored {
+            if graph.state(digest) != Some(State::Hidden) {
+                continue;
+            }
+            images.push(graph.image_name("", digest));
+            if needed.contains(digest) {
+                subjects.push(digest);
+            } else {
+                // A signature or attestation.
+                Entry::manifest(name, digest).restore(files)?;
+            }
+        }
+
         for tag in repository.tags.iter().filter(|tag| tag.is_hidden) {
-            let is_used = |(used, _): &(&RegistryImageName, &[String])| {
-                used.tag == tag.name && (used.digest.is_empty() || used.digest == tag.digest)
-            };
-            let is_attached = graph.subject_of(tag).is_some_and(|s| restored.contains(s));
             let exists = graph.state(&tag.digest).is_some_and(|state| state != State::Deleted);
-            if exists && (is_attached || graph.uses.iter().any(is_used)) {
+            let is_attached =
+                graph.subject_of(tag).is_some_and(|subject| restored.contains(subject));
+            if exists && (is_attached || is_in_use(&graph, tag)) {
                 Entry::tag(name, &tag.name).restore(files)?;
                 images.push(graph.image_name(&tag.name, &tag.digest));
             }
         }
-        // Subjects come last: after a crash, the next sweep restores only the signatures of images that are still hidden.
-        subjects.into_iter().try_for_each(restore)?;
+
+        // Subjects come last. If one were restored first and the process crashed, its signatures
+        // would be lost: the next sweep restores only the signatures of images that are still
+        // hidden.
+        for digest in subjects {
+            Entry::manifest(name, digest).restore(files)?;
+        }
     }
     Ok(images)
+}
+
+fn is_in_use(graph: &Graph<'_>, tag: &Tag) -> bool {
+    graph.uses.iter().any(|(used, _)| {
+        used.tag == tag.name && (used.digest.is_empty() || used.digest == tag.digest)
+    })
 }
 
 /// Deletes the links of the garbage, and the hidden tags. Manifests come last, because they identify their layers.
@@ -116,30 +149,12 @@ fn delete_links(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> 
     for (repository, digest) in &garbage.manifests {
         Entry::manifest(repository, digest).delete(files)?;
     }
+
+    // In reverse order, a nested repository is deleted before the one that contains it.
     for (name, repository) in inventory.repositories.iter().rev() {
-        let is_deleted = |digest: &&String| garbage.manifests.contains(&(&**name, &***digest));
-        let visible = repository.tags.iter().filter(|tag| !tag.is_hidden);
-        let tagged: HashSet<&String> = visible.map(|tag| &tag.digest).collect();
-        for tag in &repository.tags {
-            let entry = Entry::tag(name, &tag.name);
-            // The history of a hidden tag shows that the push of an untagged manifest has finished.
-            let is_untagged = |digest: &String| {
-                repository.manifests.contains_key(digest)
-                    && !is_deleted(&digest)
-                    && !tagged.contains(digest)
-            };
-            if tag.is_hidden && !tag.history.keys().any(is_untagged) {
-                entry.delete(files)?;
-            }
-            for digest in tag.history.keys().filter(is_deleted) {
-                let (dir, hex) = (layout::TAG_HISTORY, layout::hex(digest));
-                files.delete(&format!("{}/{dir}/{hex}", entry.visible))?;
-            }
-        }
-        let is_unlinked = |d: &String| garbage.layers.contains(&(name.as_str(), d.as_str()));
-        let is_empty = repository.manifests.keys().all(|digest| is_deleted(&digest))
-            && repository.layers.keys().all(is_unlinked);
-        if is_empty && !garbage.busy.contains(name.as_str()) {
+        delete_tags(files, name, repository, garbage)?;
+
+        if is_left_empty(name, repository, garbage) && !garbage.busy.contains(name.as_str()) {
             for dir in SKELETON {
                 files.delete_if_empty(&layout::repository_path(name, dir))?;
             }
@@ -147,4 +162,47 @@ fn delete_links(files: &Files, inventory: &Inventory, garbage: &Garbage<'_>) -> 
         }
     }
     Ok(())
+}
+
+/// Deletes the hidden tags of the repository `name`, and the deleted manifests from the history of
+/// the others.
+fn delete_tags(
+    files: &Files,
+    name: &str,
+    repository: &Repository,
+    garbage: &Garbage<'_>,
+) -> Result<()> {
+    let visible = repository.tags.iter().filter(|tag| !tag.is_hidden);
+    let tagged: HashSet<&String> = visible.map(|tag| &tag.digest).collect();
+
+    for tag in &repository.tags {
+        let entry = Entry::tag(name, &tag.name);
+
+        // A hidden tag stays while its history contains a manifest that remains without a tag.
+        // Otherwise, that manifest would look like the result of an unfinished push.
+        let has_untagged_manifest = tag.history.keys().any(|digest| {
+            repository.manifests.contains_key(digest)
+                && !garbage.manifests.contains(&(name, digest.as_str()))
+                && !tagged.contains(digest)
+        });
+        if tag.is_hidden && !has_untagged_manifest {
+            entry.delete(files)?;
+        }
+
+        for digest in tag.history.keys() {
+            if garbage.manifests.contains(&(name, digest.as_str())) {
+                let hex = layout::hex(digest);
+                files.delete(&format!("{}/{}/{hex}", entry.visible, layout::TAG_HISTORY))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether all manifests and layers of the repository `name` are garbage.
+fn is_left_empty(name: &str, repository: &Repository, garbage: &Garbage<'_>) -> bool {
+    let mut manifests = repository.manifests.keys();
+    let mut layers = repository.layers.keys();
+    manifests.all(|digest| garbage.manifests.contains(&(name, digest.as_str())))
+        && layers.all(|digest| garbage.layers.contains(&(name, digest.as_str())))
 }

@@ -64,11 +64,9 @@ impl Command {
 
 /// Returns the spec of a container that has no privileges and no network, and can write only to `work_dir`.
 pub fn spec(entrypoint: Vec<String>, command: Command, work_dir: PathBuf) -> ContainerSpec {
-    let bind = |source, target: &str, read_only| {
-        let propagation = Propagation::Rprivate;
-        Mount::new(target, MountKind::Bind { source, read_only, propagation, recursive: false })
-    };
-    let inputs = command.inputs.into_iter().map(|(source, target)| bind(source, &target, true));
+    let inputs =
+        command.inputs.into_iter().map(|(source, target)| bind_mount(source, &target, true));
+
     ContainerSpec {
         name: format!("{NAME_PREFIX}{}", swarm_api::id::random_id()),
         owner: Owner::Plugin,
@@ -76,7 +74,7 @@ pub fn spec(entrypoint: Vec<String>, command: Command, work_dir: PathBuf) -> Con
         cmd: command.args,
         env: ENVIRONMENT.map(String::from).into_iter().chain(command.env).collect(),
         user: Some(format!("{USER_ID}:{USER_ID}")),
-        mounts: inputs.chain([bind(work_dir, WORK_DIR, false)]).collect(),
+        mounts: inputs.chain([bind_mount(work_dir, WORK_DIR, false)]).collect(),
         network: NetworkMode::None,
         resolv_conf: Some(String::new()),
         cap_drop: vec!["ALL".into()],
@@ -93,4 +91,9 @@ pub fn spec(entrypoint: Vec<String>, command: Command, work_dir: PathBuf) -> Con
         log: LOG_LIMITS,
         ..ContainerSpec::default()
     }
+}
+
+fn bind_mount(source: PathBuf, target: &str, read_only: bool) -> Mount {
+    let propagation = Propagation::Rprivate;
+    Mount::new(target, MountKind::Bind { source, read_only, propagation, recursive: false })
 }

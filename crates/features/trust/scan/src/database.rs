@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use crate::Scanners;
 use crate::container::{Command, WORK_DIR};
-use crate::error::{Result, ScanError};
+use crate::error::{Result, ScanError, ToolError};
 use crate::files::{hash_of, list_dir};
 use crate::report::clean_text;
 
@@ -41,13 +41,16 @@ impl Scanners {
         file: &ScannerFile,
     ) -> Result<ScanDatabase> {
         let _in_use = self.0.database_users.read().await;
+
         let command = Command::new(&["db", "status", "-o", "json"]);
         let command = self.with_database(command, grype, file).await?;
-        let output = self.run((GRYPE, grype), command, &self.temp_dir().await?).await?;
-        let invalid = || ScanError::Tool { tool: GRYPE, reason: "invalid database status".into() };
+        let output = self.run(GRYPE, grype, command, &self.temp_dir().await?).await?;
+
+        let invalid = || ScanError::Tool { tool: GRYPE, reason: ToolError::InvalidDatabaseStatus };
         let status: Status = serde_json::from_slice(&output.stdout).map_err(|_| invalid())?;
         let built_at = parse_time(&status.built).ok_or_else(invalid)?;
         check_build_time(built_at, SystemTime::now())?;
+
         Ok(ScanDatabase {
             file: Some(file.clone()),
             built_at: Some(time::from_nanos(built_at)),
@@ -66,7 +69,9 @@ impl Scanners {
         let dir = self.databases_dir().join(dir_name(grype, file).ok_or(ScanError::NotSetUp)?);
         if !fs::try_exists(&dir).await? {
             // Unpacking takes minutes, so it continues if the caller times out.
-            let (scanners, grype, dir) = (self.clone(), grype.clone(), dir.clone());
+            let scanners = self.clone();
+            let grype = grype.clone();
+            let dir = dir.clone();
             tokio::spawn(async move { scanners.unpack(&grype, archive, dir).await }).await??;
         }
         Ok(command.with_input(dir, MOUNT_POINT).with_env(CACHE_DIR_VARIABLE, MOUNT_POINT))
@@ -77,21 +82,25 @@ impl Scanners {
         if fs::try_exists(&target).await? {
             return Ok(());
         }
+
         let mut header = Vec::new();
         let mut start = fs::File::open(&archive).await?.take(SQLITE_HEADER.len() as u64);
         start.read_to_end(&mut header).await?;
         // Grype recognizes an SQLite file by its extension, and an archive by its content.
         let input = if header == SQLITE_HEADER { "/input.db" } else { "/input" };
+
         let command = Command::new(&["db", "import", input]).with_input(archive, input);
         let dir = self.temp_dir().await?;
-        self.run((GRYPE, grype), command.with_env(CACHE_DIR_VARIABLE, WORK_DIR), &dir).await?;
+        self.run(GRYPE, grype, command.with_env(CACHE_DIR_VARIABLE, WORK_DIR), &dir).await?;
+
         fs::DirBuilder::new().recursive(true).mode(0o700).create(self.databases_dir()).await?;
         // The work directory itself is kept, because Grype could have replaced any path inside it with a link.
-        let commit = move || {
+        spawn_blocking(move || {
             nix::unistd::syncfs(std::fs::File::open(dir.work_dir())?)?;
             swarm_disk::rename(&dir.work_dir(), &target)
-        };
-        Ok(spawn_blocking(commit).await??)
+        })
+        .await??;
+        Ok(())
     }
 
     /// Deletes all unpacked databases but that of `config`. Does nothing while a database is in use.
@@ -99,6 +108,7 @@ impl Scanners {
         let file = config.database.as_ref().and_then(|database| database.file.as_ref());
         let current = config.grype.as_ref().zip(file).and_then(|(g, file)| dir_name(g, file));
         let Ok(_unused) = self.0.database_users.try_write() else { return Ok(()) };
+
         for name in list_dir(&self.databases_dir()).await? {
             if current.as_ref() != Some(&name) {
                 // The move is atomic, so a crash cannot leave a partial database.

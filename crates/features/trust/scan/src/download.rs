@@ -8,7 +8,7 @@ use swarm_api::{ScanDatabase, ScannerFile, time};
 use swarm_http_client::{Client, Options, Response, Url};
 
 use crate::database::{SCHEMA, check_build_time, parse_time};
-use crate::error::{Result, ScanError};
+use crate::error::{DownloadError, Result, ScanError};
 use crate::files::{FileStore, MAX_FILE_SIZE};
 
 /// Timeout for connecting and for each read.
@@ -34,38 +34,50 @@ impl FileStore {
         url: &str,
         current: Option<&ScanDatabase>,
     ) -> Result<Option<ScannerFile>> {
-        let failed = |reason: String| ScanError::Download { url: url.to_owned(), reason };
-        let listing_url = listing_url(url).ok_or_else(|| failed("invalid URL".into()))?;
+        let failed = |reason| ScanError::Download { url: url.to_owned(), reason };
+
+        let listing_url = listing_url(url).ok_or_else(|| failed(DownloadError::InvalidUrl))?;
         let client = Client::new(url, Options::download(IDLE_TIMEOUT))
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| failed(error.into()))?;
         let listing = get_listing(&client, listing_url.clone()).await.map_err(failed)?;
-        let built_at = parse_time(&listing.built);
+
         let built_at =
-            built_at.ok_or_else(|| failed("invalid build time in the listing".into()))?;
+            parse_time(&listing.built).ok_or_else(|| failed(DownloadError::InvalidBuildTime))?;
         check_build_time(built_at, SystemTime::now())?;
         let current = current.and_then(|database| database.built_at.as_ref());
         if current.is_some_and(|current| time::to_nanos(current) >= built_at) {
             return Ok(None);
         }
-        let archive_url = archive_url(&listing_url, &listing.path);
-        let archive_url =
-            archive_url.ok_or_else(|| failed("invalid path in the listing".into()))?;
-        let archive = get(&client, archive_url).await.map_err(failed)?;
-        let archive = archive.into_body(MAX_FILE_SIZE).into_io_stream().boxed();
-        let file = self.store(archive).await.map_err(|error| failed(error.to_string()))?;
-        if file.digest != listing.checksum {
-            return Err(failed("the archive does not match the checksum in the listing".into()));
-        }
+
+        let file = self.store_archive(&client, &listing_url, &listing).await.map_err(failed)?;
         Ok(Some(file))
+    }
+
+    /// Downloads the archive that `listing` names, and verifies its checksum.
+    async fn store_archive(
+        &self,
+        client: &Client,
+        listing_url: &Url,
+        listing: &Listing,
+    ) -> Result<ScannerFile, DownloadError> {
+        let url = archive_url(listing_url, &listing.path).ok_or(DownloadError::InvalidPath)?;
+        let archive = get(client, url).await?.into_body(MAX_FILE_SIZE).into_io_stream().boxed();
+
+        let file =
+            self.store(archive).await.map_err(|error| DownloadError::Store(Box::new(error)))?;
+        if file.digest != listing.checksum {
+            return Err(DownloadError::ChecksumMismatch);
+        }
+        Ok(file)
     }
 }
 
 /// Returns the URL of the listing. As in Grype, `url` is that URL or the root of a mirror.
 fn listing_url(url: &str) -> Option<Url> {
-    match url.ends_with(".json") {
-        true => url.parse().ok(),
-        false => format!("{}/v{SCHEMA}/latest.json", url.trim_end_matches('/')).parse().ok(),
+    if url.ends_with(".json") {
+        return url.parse().ok();
     }
+    format!("{}/v{SCHEMA}/latest.json", url.trim_end_matches('/')).parse().ok()
 }
 
 /// Resolves the path in a listing. It contains colons, which must not be parsed as the end of a scheme.
@@ -73,17 +85,15 @@ fn archive_url(listing_url: &Url, path: &str) -> Option<Url> {
     listing_url.join(&format!("./{}", path.trim_start_matches('/'))).ok()
 }
 
-async fn get_listing(client: &Client, url: Url) -> std::result::Result<Listing, String> {
-    let response = get(client, url).await?;
-    let body = response.bytes(MAX_LISTING_SIZE).await.map_err(|error| error.to_string())?;
-    serde_json::from_slice(&body).map_err(|error| format!("invalid listing: {error}"))
+async fn get_listing(client: &Client, url: Url) -> Result<Listing, DownloadError> {
+    let body = get(client, url).await?.bytes(MAX_LISTING_SIZE).await?;
+    serde_json::from_slice(&body).map_err(DownloadError::InvalidListing)
 }
 
-async fn get(client: &Client, url: Url) -> std::result::Result<Response, String> {
-    let response =
-        client.get(url).timeout(TIMEOUT).send().await.map_err(|error| error.to_string())?;
+async fn get(client: &Client, url: Url) -> Result<Response, DownloadError> {
+    let response = client.get(url).timeout(TIMEOUT).send().await?;
     if !response.status().is_success() {
-        return Err(format!("HTTP status {}", response.status()));
+        return Err(DownloadError::Status(response.status()));
     }
     Ok(response)
 }

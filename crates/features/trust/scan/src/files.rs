@@ -56,13 +56,17 @@ impl FileStore {
     async fn store_through(&self, partial: &Path, data: ByteStream) -> Result<ScannerFile> {
         let mut hash = Context::new(&SHA256);
         let file = write_stream(partial, data, |chunk| hash.update(chunk)).await?;
+
         // Grype copies an SQLite file with its mode, and then writes to the copy.
         file.set_permissions(Permissions::from_mode(0o755)).await?;
         file.sync_all().await?;
-        let (name, size_bytes) = (hex::encode(hash.finish()), file.metadata().await?.len());
+        let name = hex::encode(hash.finish());
+        let size_bytes = file.metadata().await?.len();
         // A program cannot be executed while it is open for writing.
         drop(file.into_std().await);
-        let (from, to) = (partial.to_owned(), self.dir.join(&name));
+
+        let from = partial.to_owned();
+        let to = self.dir.join(&name);
         tokio::task::spawn_blocking(move || swarm_disk::rename(&from, &to)).await??;
         Ok(ScannerFile { digest: format!("{DIGEST_PREFIX}{name}"), size_bytes })
     }
@@ -133,6 +137,7 @@ pub(crate) async fn write_stream(
 ) -> Result<fs::File> {
     let mut file = fs::File::create_new(path).await?;
     file.set_permissions(Permissions::from_mode(0o444)).await?;
+
     let mut size = 0;
     while let Some(chunk) = timeout(IDLE_TIMEOUT, data.next()).await.map_err(io::Error::from)? {
         let chunk = chunk?;
@@ -140,10 +145,12 @@ pub(crate) async fn write_stream(
         if size > MAX_FILE_SIZE {
             return Err(ScanError::TooLarge { subject: "the file or image", limit: MAX_FILE_SIZE });
         }
+
         swarm_disk::check_space(path.parent().unwrap_or(path), Level::Warning)?;
         inspect(&chunk);
         file.write_all(&chunk).await?;
     }
+
     file.flush().await?;
     Ok(file)
 }

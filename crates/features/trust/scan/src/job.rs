@@ -1,13 +1,12 @@
 //! Runs one scanner command to completion, within limits on its time and disk space.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use swarm_api::ScannerTool;
 use swarm_api::sanitize::{error_message, escape_single_line};
-use swarm_api::size::format_binary;
 use swarm_disk::Level;
 use swarm_engine::{Engine, ExitStatus, LogOptions, LogStream, RemoveVolumes};
 use tokio::task::spawn_blocking;
@@ -15,8 +14,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::Scanners;
-use crate::container::{self, Command, MEMORY_LIMIT, NAME_PREFIX};
-use crate::error::{Result, ScanError};
+use crate::container::{self, Command, NAME_PREFIX};
+use crate::error::{Result, ScanError, ToolError};
 use crate::temp_dir::TempDir;
 
 /// Maximum run time of a scanner.
@@ -41,7 +40,8 @@ impl Scanners {
     /// Runs the scanner `name` in `dir`. Its container no longer exists when this returns, and is killed if this is dropped.
     pub(crate) async fn run(
         &self,
-        (name, tool): (&'static str, &ScannerTool),
+        name: &'static str,
+        tool: &ScannerTool,
         mut command: Command,
         dir: &Arc<TempDir>,
     ) -> Result<Output> {
@@ -49,14 +49,23 @@ impl Scanners {
         let mut program = self.program(name, tool).await?;
         command.inputs.append(&mut program.inputs);
         let spec = container::spec(program.entrypoint.clone(), command, dir.work_dir());
-        let (engine, dir, cancel) = (self.0.engine.clone(), dir.clone(), CancellationToken::new());
+
+        // The job is a task, so that it removes its container even if this future is dropped.
+        let engine = self.0.engine.clone();
+        let dir = dir.clone();
+        let cancel = CancellationToken::new();
         let _cancel_on_drop = cancel.clone().drop_guard();
         let job = tokio::spawn(async move {
             let _held = (permit, program.lease);
-            let created = engine.create_with_rootfs(spec, program.rootfs).await;
-            let id = created.map_err(|error| error.short_message())?.id;
-            let result = supervise(&engine, &id, &dir, &cancel).await;
-            remove(&engine, &id).await.map_err(|error| error.to_string())?;
+            let container = engine
+                .create_with_rootfs(spec, program.rootfs)
+                .await
+                .map_err(|error| ToolError::Start(error.into()))?;
+
+            let result = supervise(&engine, &container.id, &dir, &cancel).await;
+            remove(&engine, &container.id)
+                .await
+                .map_err(|error| ToolError::Supervision(error.into()))?;
             result
         });
         job.await?.map_err(|reason| ScanError::Tool { tool: name, reason })
@@ -69,42 +78,50 @@ async fn supervise(
     id: &str,
     dir: &TempDir,
     cancel: &CancellationToken,
-) -> std::result::Result<Output, String> {
-    engine.start(id).await.map_err(|error| error.short_message())?;
+) -> Result<Output, ToolError> {
+    engine.start(id).await.map_err(|error| ToolError::Start(error.into()))?;
+
     let status = tokio::select! {
-        status = engine.wait(id) => status.map_err(|error| error.to_string())?,
-        reason = watch_disk(dir.work_dir()) => return Err(reason),
-        () = sleep(TIMEOUT) => return Err(format!("timed out after {} s", TIMEOUT.as_secs())),
-        () = cancel.cancelled() => return Err("canceled".into()),
+        status = engine.wait(id) => status.map_err(ScanError::from),
+        error = watch_disk(dir.work_dir()) => Err(error),
+        () = sleep(TIMEOUT) => return Err(ToolError::Timeout(TIMEOUT)),
+        () = cancel.cancelled() => return Err(ToolError::Canceled),
     };
+
+    let status = status.map_err(|error| ToolError::Supervision(error.into()))?;
     let output = read_output(engine, id).await;
-    if status.code == 0 { Ok(output) } else { Err(describe_failure(&status, &output.stderr)) }
+    if status.code == 0 { Ok(output) } else { Err(exit_error(&status, output.stderr)) }
 }
 
-/// Returns a message when the scanner uses too much disk space.
-async fn watch_disk(dir: PathBuf) -> String {
+/// Completes when the scanner uses too much disk space.
+async fn watch_disk(dir: PathBuf) -> ScanError {
     loop {
         sleep(DISK_CHECK_INTERVAL).await;
+
         let dir = dir.clone();
-        let check = move || -> Result<()> {
-            swarm_disk::check_space(&dir, Level::Warning)?;
-            // Measuring fails if a file is deleted concurrently.
-            if swarm_engine::dir_size(&dir).is_ok_and(|size| size > MAX_DISK_USAGE) {
-                let subject = "its temporary directory";
-                return Err(ScanError::TooLarge { subject, limit: MAX_DISK_USAGE });
-            }
-            Ok(())
-        };
-        if let Ok(Err(error)) = spawn_blocking(check).await {
-            return error.to_string();
+        if let Ok(Err(error)) = spawn_blocking(move || check_disk(&dir)).await {
+            return error;
         }
     }
+}
+
+/// Fails if the disk is almost full or `dir` is too large. Performs blocking I/O.
+fn check_disk(dir: &Path) -> Result<()> {
+    swarm_disk::check_space(dir, Level::Warning)?;
+
+    // Measuring fails if a file is deleted concurrently.
+    if swarm_engine::dir_size(dir).is_ok_and(|size| size > MAX_DISK_USAGE) {
+        let subject = "its temporary directory";
+        return Err(ScanError::TooLarge { subject, limit: MAX_DISK_USAGE });
+    }
+    Ok(())
 }
 
 async fn read_output(engine: &Engine, id: &str) -> Output {
     let options = LogOptions { tail: Some(MAX_LINES as u64), ..LogOptions::default() };
     let mut output = Output::default();
     let Ok(lines) = engine.logs(id, options) else { return output };
+
     let mut lines = lines.take(MAX_LINES);
     while let Some(Ok(line)) = lines.next().await {
         if line.stream == LogStream::Stdout {
@@ -117,14 +134,19 @@ async fn read_output(engine: &Engine, id: &str) -> Output {
     output
 }
 
-fn describe_failure(status: &ExitStatus, stderr: &[String]) -> String {
+fn exit_error(status: &ExitStatus, mut stderr: Vec<String>) -> ToolError {
     if status.oom_killed {
-        return format!("out of memory (the limit is {})", format_binary(MEMORY_LIMIT));
+        return ToolError::OutOfMemory;
     }
-    let lines: Vec<&str> = stderr.iter().map(String::as_str).filter(|l| !l.is_empty()).collect();
-    match &lines[lines.len().saturating_sub(QUOTED_LINES)..] {
-        [] => format!("exit code {}", status.code),
-        last => format!("exit code {}: {}", status.code, last.join(" ")),
+
+    stderr.retain(|line| !line.is_empty());
+    stderr.drain(..stderr.len().saturating_sub(QUOTED_LINES));
+
+    let code = status.code;
+    if stderr.is_empty() {
+        ToolError::Exit(code)
+    } else {
+        ToolError::ExitWithMessage { code, stderr }
     }
 }
 

@@ -24,7 +24,7 @@ use swarm_engine::Engine;
 use tokio::sync::{Mutex, OnceCell, RwLock, Semaphore};
 use tokio::task::spawn_blocking;
 
-pub use self::error::{Result, ScanError};
+pub use self::error::{DownloadError, Result, ScanError, ToolError};
 pub use self::files::{ByteStream, FileStore};
 use self::temp_dir::TempDir;
 
@@ -78,12 +78,16 @@ impl Scanners {
     }
 
     async fn recover(&self) -> Result<()> {
-        let recover = || async {
-            job::remove_abandoned(&self.0.engine).await?;
-            let dir = self.0.dir.join("tmp");
-            Ok::<_, ScanError>(spawn_blocking(move || swarm_disk::remove_tree(&dir)).await??)
-        };
-        self.0.recovered.get_or_try_init(recover).await.copied()
+        self.0.recovered.get_or_try_init(|| self.remove_leftovers()).await?;
+        Ok(())
+    }
+
+    /// Removes the containers and temporary files of an earlier daemon.
+    async fn remove_leftovers(&self) -> Result<()> {
+        job::remove_abandoned(&self.0.engine).await?;
+
+        let dir = self.0.dir.join("tmp");
+        Ok(spawn_blocking(move || swarm_disk::remove_tree(&dir)).await??)
     }
 
     /// Creates the directory of a job.

@@ -77,6 +77,7 @@ pub fn parse(json: &[u8], log: &[String], package_count: u32) -> serde_json::Res
     findings.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
     // A package that is installed in several directories matches once for each.
     findings.dedup();
+
     let logged = log.iter().filter_map(|line| line.split_once(WARNING_MARKER));
     let mut warnings: Vec<_> = logged.map(|(_, text)| clean_text(text)).take(MAX_ITEMS).collect();
     if package_count == 0 {
@@ -88,6 +89,7 @@ pub fn parse(json: &[u8], log: &[String], package_count: u32) -> serde_json::Res
             .push(format!("only the {MAX_FINDINGS} most severe of {count} findings are listed"));
         findings.truncate(MAX_FINDINGS);
     }
+
     Ok(ScanReport { findings, database: None, package_count, warnings })
 }
 
@@ -99,8 +101,10 @@ fn to_finding(found: Match) -> VulnerabilityFinding {
     let Match { vulnerability, related_vulnerabilities, artifact } = found;
     let Vulnerability { id, severity, data_source: url, fix } = vulnerability;
     let aliases = related_vulnerabilities.iter().flatten().filter(|related| related.id != id);
+    let fixed_versions = fix.versions.unwrap_or_default();
     let severity = format!("VULNERABILITY_SEVERITY_{}", severity.to_ascii_uppercase());
     let is_web_url = url.starts_with("https://") || url.starts_with("http://");
+
     VulnerabilityFinding {
         aliases: aliases.take(MAX_ITEMS).map(|related| clean_text(&related.id)).collect(),
         id: clean_text(&id),
@@ -108,12 +112,10 @@ fn to_finding(found: Match) -> VulnerabilityFinding {
         package: clean_text(&artifact.name),
         package_type: clean_text(&artifact.kind),
         installed_version: clean_text(&artifact.version),
-        fixed_versions: fix
-            .versions
+        fixed_versions: fixed_versions
             .iter()
-            .flatten()
             .take(MAX_ITEMS)
-            .map(|v| clean_text(v))
+            .map(|text| clean_text(text))
             .collect(),
         url: if is_web_url && clean_text(&url) == url { url } else { String::new() },
     }

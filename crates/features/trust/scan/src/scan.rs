@@ -10,7 +10,7 @@ use swarm_rpc::{ScanImageResponse, ScanOutput};
 use tokio::task::spawn_blocking;
 
 use crate::container::{Command, WORK_DIR};
-use crate::error::{Result, ScanError};
+use crate::error::{Result, ScanError, ToolError};
 use crate::files::{ByteStream, write_stream};
 use crate::temp_dir::TempDir;
 use crate::{Scanners, report};
@@ -36,6 +36,7 @@ impl Scanners {
             ScanOutput::SpdxJson => "spdx-json",
             ScanOutput::CyclonedxJson => "cyclonedx-json",
         };
+
         let sbom = self.run_syft(config, &image, format, archive).await?;
         if output != ScanOutput::Report {
             return Ok(ScanImageResponse { image, report: None, sbom });
@@ -59,21 +60,26 @@ impl Scanners {
         let grype = config.grype.as_ref().ok_or(ScanError::NotSetUp)?;
         let database = config.database.as_ref().ok_or(ScanError::NoDatabase)?;
         let file = database.file.as_ref().ok_or(ScanError::NoDatabase)?;
+
         let sbom = Bytes::from(sbom);
         let dir = self.with_input(stream::iter([Ok(sbom.clone())]).boxed()).await?;
         let count = spawn_blocking(move || report::count_packages(&sbom)).await?;
-        let package_count = count.map_err(|error| invalid_output(SYFT, &error))?;
-        let (source, target) = (format!("sbom:{INPUT}"), format!("{WORK_DIR}/{OUTPUT_FILE}"));
-        let command = Command::new(&[&source, "-o", "json", "--file", &target]);
+        let package_count = count.map_err(|error| invalid_output(SYFT, error))?;
+
+        let source = format!("sbom:{INPUT}");
+        let target = format!("{WORK_DIR}/{OUTPUT_FILE}");
+        let command = Command::new(&[&source, "-o", "json", "--file", &target])
+            .with_input(dir.input(), INPUT);
         let _in_use = self.0.database_users.read().await;
-        let command =
-            self.with_database(command.with_input(dir.input(), INPUT), grype, file).await?;
-        let log = self.run((GRYPE, grype), command, &dir).await?.stderr;
-        let parse = move || {
+        let command = self.with_database(command, grype, file).await?;
+        let log = self.run(GRYPE, grype, command, &dir).await?.stderr;
+
+        let report = spawn_blocking(move || {
             let json = dir.read_output(OUTPUT_FILE, MAX_REPORT_SIZE)?;
-            report::parse(&json, &log, package_count).map_err(|error| invalid_output(GRYPE, &error))
-        };
-        Ok(ScanReport { database: Some(database.clone()), ..spawn_blocking(parse).await?? })
+            report::parse(&json, &log, package_count).map_err(|error| invalid_output(GRYPE, error))
+        })
+        .await??;
+        Ok(ScanReport { database: Some(database.clone()), ..report })
     }
 
     async fn run_syft(
@@ -85,6 +91,7 @@ impl Scanners {
     ) -> Result<Vec<u8>> {
         let syft = config.syft.as_ref().ok_or(ScanError::NotSetUp)?;
         let dir = self.with_input(archive).await?;
+
         let (name, digest) = image.split_once('@').unwrap_or((image, ""));
         let source = format!("docker-archive:{INPUT}");
         let command =
@@ -92,7 +99,8 @@ impl Scanners {
                 .with_env("SYFT_SOURCE_NAME", name)
                 .with_env("SYFT_SOURCE_VERSION", digest)
                 .with_input(dir.input(), INPUT);
-        self.run((SYFT, syft), command, &dir).await?;
+        self.run(SYFT, syft, command, &dir).await?;
+
         spawn_blocking(move || dir.read_output(OUTPUT_FILE, MAX_SBOM_SIZE as u64)).await?
     }
 
@@ -104,9 +112,6 @@ impl Scanners {
     }
 }
 
-fn invalid_output(tool: &'static str, error: &serde_json::Error) -> ScanError {
-    ScanError::Tool {
-        tool,
-        reason: format!("invalid output: {}", report::clean_text(&error.to_string())),
-    }
+fn invalid_output(tool: &'static str, error: serde_json::Error) -> ScanError {
+    ScanError::Tool { tool, reason: ToolError::InvalidOutput(error) }
 }

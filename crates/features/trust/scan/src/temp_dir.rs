@@ -35,12 +35,14 @@ impl TempDir {
         let mut options = fs::File::options();
         options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
         let file = options.open(self.work_dir().join(name))?;
+
         let metadata = file.metadata()?;
         if !metadata.is_file() {
             return Err(io::Error::other("the scanner's output is not a regular file").into());
         } else if metadata.len() > limit {
             return Err(ScanError::TooLarge { subject: "the scanner's output", limit });
         }
+
         let mut data = Vec::new();
         file.take(limit).read_to_end(&mut data)?;
         Ok(data)

@@ -12,7 +12,7 @@ use tokio::fs;
 use crate::Scanners;
 use crate::container::Command;
 use crate::database::SCHEMA;
-use crate::error::{Result, ScanError};
+use crate::error::{Result, ScanError, ToolError};
 use crate::report::clean_text;
 
 /// Host directories with the dynamic loader and the shared libraries, which a program without an image may need.
@@ -41,14 +41,18 @@ struct VersionInfo {
 impl Scanners {
     /// Runs the scanner `name` and returns its version. Fails if `tool` is another program or is not supported.
     pub async fn tool_version(&self, name: &'static str, tool: &ScannerTool) -> Result<String> {
-        let (command, dir) = (Command::new(&["version", "-o", "json"]), self.temp_dir().await?);
-        let output = self.run((name, tool), command, &dir).await?;
+        let command = Command::new(&["version", "-o", "json"]);
+        let dir = self.temp_dir().await?;
+        let output = self.run(name, tool, command, &dir).await?;
         parse_version(name, &output.stdout).map_err(|reason| ScanError::Tool { tool: name, reason })
     }
 
     pub(crate) async fn program(&self, name: &'static str, tool: &ScannerTool) -> Result<Program> {
-        let (images, file) = (self.0.engine.images(), tool.file.as_ref());
-        let (file, lease) = (file.ok_or(ScanError::NotSetUp)?, images.create_lease());
+        let file = tool.file.as_ref().ok_or(ScanError::NotSetUp)?;
+        let images = self.0.engine.images();
+        let lease = images.create_lease();
+
+        // A program without an image runs in an empty root, with the libraries of the host.
         if tool.image.is_empty() {
             let target = format!("/bin/{name}");
             let mut inputs = library_dirs().await;
@@ -56,9 +60,11 @@ impl Scanners {
             let rootfs = Rootfs { layers: images.unpack_layers(&[]).await?, ..Rootfs::default() };
             return Ok(Program { rootfs, entrypoint: vec![target], inputs, lease });
         }
+
         let image = self.load_image(file, &tool.image).await?;
         lease.add(&image.layers);
         let layers = images.layer_dirs(&image).await?.into_iter().rev().collect();
+
         // The image's user, volumes and health check do not apply.
         let ImageConfig { entrypoint, env, .. } = image.config;
         let entrypoint = if entrypoint.is_empty() { vec![name.to_owned()] } else { entrypoint };
@@ -80,6 +86,7 @@ impl Scanners {
         {
             return Ok(image);
         }
+
         let file = fs::File::open(self.0.files.path(archive).await?).await?;
         let options = LoadOptions { ignore_tags: true, ..LoadOptions::default() };
         let digest = images.load_stream(file, options).await?.pop().map(|image| image.digest);
@@ -87,6 +94,7 @@ impl Scanners {
         if !image.platform.is_compatible_with(&Platform::host()) {
             image = images.pull(reference, PullOptions::default(), |_| {}).await?;
         }
+
         loaded.insert(archive.digest.clone(), image.digest.clone());
         Ok(image)
     }
@@ -102,17 +110,21 @@ async fn library_dirs() -> Vec<(PathBuf, String)> {
     dirs
 }
 
-fn parse_version(name: &str, output: &[u8]) -> std::result::Result<String, String> {
-    let info: VersionInfo = serde_json::from_slice(output)
-        .map_err(|_| format!("the program did not report a version of {name}"))?;
-    let version = clean_text(&info.version);
+fn parse_version(name: &'static str, output: &[u8]) -> Result<String, ToolError> {
+    let info: VersionInfo =
+        serde_json::from_slice(output).map_err(|_| ToolError::NoVersion { expected: name })?;
     if info.application != name {
-        Err(format!("the program is {}, not {name}", clean_text(&info.application)))
-    } else if name == GRYPE && info.supported_db_schema != SCHEMA {
-        Err(format!("version {version} does not use database schema {SCHEMA}"))
-    } else {
-        Ok(version)
+        return Err(ToolError::OtherProgram {
+            actual: clean_text(&info.application),
+            expected: name,
+        });
     }
+
+    let version = clean_text(&info.version);
+    if name == GRYPE && info.supported_db_schema != SCHEMA {
+        return Err(ToolError::UnsupportedSchema { version });
+    }
+    Ok(version)
 }
 
 #[cfg(test)]
@@ -125,9 +137,12 @@ mod tests {
     fn rejects_other_programs_and_database_schemas() {
         let grype = br#"{"application":"grype","version":"0.110.0","supportedDbSchema":6}"#;
         assert_eq!(parse_version(GRYPE, grype).unwrap(), "0.110.0");
-        assert_eq!(parse_version(SYFT, grype).unwrap_err(), "the program is grype, not syft");
+        assert_eq!(
+            parse_version(SYFT, grype).unwrap_err().to_string(),
+            "the program is grype, not syft"
+        );
         let old = br#"{"application":"grype","version":"0.80.0","supportedDbSchema":5}"#;
-        assert!(parse_version(GRYPE, old).unwrap_err().contains("database schema 6"));
+        assert!(parse_version(GRYPE, old).unwrap_err().to_string().contains("database schema 6"));
         assert!(parse_version(SYFT, b"").is_err());
     }
 }

@@ -55,6 +55,7 @@ impl Download {
             download.tolerate(repository.referrers(digest).await)?.unwrap_or_default();
         referrers.retain(may_be_signature);
         download.keep_newest(&mut referrers);
+
         let mut results = stream::iter(referrers)
             .map(|referrer| signature_layers(repository, referrer.digest))
             .buffered(MAX_CONCURRENT_REQUESTS);
@@ -63,6 +64,7 @@ impl Download {
             layers.extend(download.tolerate(result)?.unwrap_or_default());
             download.limit_layers(&mut layers);
         }
+
         download.read_layers(repository, layers).await?;
         Ok(download)
     }
@@ -73,6 +75,7 @@ impl Download {
         mut layers: Vec<Descriptor>,
     ) -> Result<(), ImageError> {
         self.limit_layers(&mut layers);
+
         // In the format of cosign 2, signatures by different keys share a blob.
         let mut blobs = layers.clone();
         blobs.sort_by(|a, b| a.digest.cmp(&b.digest));
@@ -80,10 +83,12 @@ impl Download {
         let mut results = stream::iter(blobs)
             .map(|blob| read_blob(repository, blob))
             .buffered(MAX_CONCURRENT_REQUESTS);
+
         let mut contents = HashMap::new();
         while let Some(result) = results.next().await {
             contents.extend(self.tolerate(result)?);
         }
+
         for Descriptor { media_type, digest, annotations, .. } in layers {
             if let Some(content) = contents.get(&digest).cloned() {
                 self.layers.push(SignatureLayer { media_type, annotations, content });
@@ -114,11 +119,17 @@ impl Download {
     /// Keeps the newest layers, within the limits on their number and total size.
     fn limit_layers(&mut self, layers: &mut Vec<Descriptor>) {
         self.keep_newest(layers);
-        let totals = layers.iter().rev().scan(0, |total: &mut usize, layer| {
-            *total += content_size(layer) + annotations_size(layer);
-            Some(*total)
-        });
-        let count = totals.take_while(|total| *total <= MAX_TOTAL_SIZE).count();
+
+        let mut total = 0;
+        let mut count = 0;
+        for layer in layers.iter().rev() {
+            total += content_size(layer) + annotations_size(layer);
+            if total > MAX_TOTAL_SIZE {
+                break;
+            }
+            count += 1;
+        }
+
         if count < layers.len() {
             layers.drain(..layers.len() - count);
             let problem =
@@ -150,10 +161,12 @@ async fn signature_layers(
 ) -> Result<Vec<Descriptor>, ImageError> {
     let Some(manifest) = repository.manifest(&name).await? else { return Ok(Vec::new()) };
     let mut artifact = manifest.artifact()?;
-    let is_attestation = bundle::is_attestation(&artifact.annotations);
+    if bundle::is_attestation(&artifact.annotations) {
+        return Ok(Vec::new());
+    }
+
     artifact.layers.retain(|layer| {
-        let size = annotations_size(layer);
-        !is_attestation && is_signature_type(&layer.media_type) && size <= MAX_SIGNATURE_SIZE
+        is_signature_type(&layer.media_type) && annotations_size(layer) <= MAX_SIGNATURE_SIZE
     });
     Ok(artifact.layers)
 }

@@ -35,6 +35,7 @@ impl Key {
         let block = first_key(text)?;
         let label = block.tag().to_owned();
         let content = Zeroizing::new(block.into_contents());
+
         if label == PUBLIC_LABEL {
             PublicKey::from_der(&content).map(Self::Public)
         } else if PRIVATE_LABELS.contains(&label.as_str()) {

@@ -28,7 +28,9 @@ impl Authorities {
         if root.certificate_authorities.is_empty() {
             return Err(invalid("no certificate authority".to_owned()));
         }
+
         let verifier = Verifier::new(&root).map_err(|error| invalid(error.to_string()))?;
+
         // A private instance may run without logs. The signing time must then come from a timestamp authority.
         let mut policy = VerificationPolicy::any_identity();
         if root.tlogs.is_empty() {
@@ -53,8 +55,12 @@ impl Authorities {
         } else {
             Artifact::from_blob(message)
         };
-        let result = self.verifier.verify(artifact, bundle, &self.policy);
-        let result = result.map_err(|error| Rejection::Keyless(error.to_string()))?;
+
+        let result = self
+            .verifier
+            .verify(artifact, bundle, &self.policy)
+            .map_err(|error| Rejection::Keyless(error.to_string()))?;
+
         let Some((issuer, subject)) = result.issuer().zip(result.identity()) else {
             return Err(Rejection::Keyless("certificate has no issuer or identity".to_owned()));
         };

@@ -74,12 +74,14 @@ pub async fn sign(
             images.repository(reference, auth, restriction, RepositoryAccess::Push).await?;
         let image = repository.image_manifest().await?.descriptor;
         let subject = Subject::new(reference, &image.digest);
+
         let signature = signer.sign_image(&subject).await?;
         let upload = Upload::new(&repository, &subject, &signature)?;
         upload.put_payload().await?;
         upload.put_bundle(image).await?;
         Ok(subject)
     };
+
     // Boxed to keep the futures of the callers small.
     let result = timeout(SIGN_TIMEOUT, Box::pin(sign)).await;
     result.unwrap_or_else(|_| Err(SignatureError::Timeout(reference.familiar())))
@@ -126,18 +128,25 @@ impl<'a> Upload<'a> {
             None => Vec::new(),
         };
         let layer = simple_signing::layer(&self.payload, &self.signature.payload_signature);
-        let newest = layers.iter().rev().take(MAX_SIGNATURES);
-        let existing = newest.filter(|other| other.digest == layer.digest).map(|other| {
-            let (media_type, annotations) = (other.media_type.clone(), other.annotations.clone());
-            SignatureLayer { media_type, annotations, content: self.payload.clone() }
-        });
-        let existing: Vec<SignatureLayer> = existing.collect();
+
+        // A layer with the same digest has the same payload, so it need not be downloaded.
+        let mut existing = Vec::new();
+        for other in layers.iter().rev().take(MAX_SIGNATURES) {
+            if other.digest == layer.digest {
+                existing.push(SignatureLayer {
+                    media_type: other.media_type.clone(),
+                    annotations: other.annotations.clone(),
+                    content: self.payload.clone(),
+                });
+            }
+        }
         if self.has_signed(self.payload.to_vec(), existing).await? {
             return Ok(None);
         }
+
         layers.push(layer);
-        let config = simple_signing::config(&layers);
-        let config = config.map_err(|error| ImageError::Invalid(error.to_string()))?;
+        let config = simple_signing::config(&layers)
+            .map_err(|error| ImageError::Invalid(error.to_string()))?;
         let (_, config) = futures::try_join!(
             self.repository.put_blob(simple_signing::MEDIA_TYPE, self.payload.clone()),
             self.repository.put_blob(OCI_CONFIG, config.into())
@@ -151,6 +160,7 @@ impl<'a> Upload<'a> {
         if self.has_signed(bundle::message(self.subject)?, existing.layers).await? {
             return Ok(());
         }
+
         let content = bundle::encode(self.subject, &self.key, &self.signature.bundle_signature)?;
         let (config, layer) = futures::try_join!(
             self.repository.put_blob(bundle::EMPTY_MEDIA_TYPE, Bytes::from_static(b"{}")),
@@ -167,10 +177,10 @@ impl<'a> Upload<'a> {
         layers: Vec<SignatureLayer>,
     ) -> Result<bool, ImageError> {
         let key = self.key.clone();
-        let search = move || {
+        let search = spawn_blocking(move || {
             let mut claims = layers.iter().flat_map(SignatureLayer::parse);
             claims.any(|claim| claim.message == message && key.verifies(&message, &claim.signature))
-        };
-        Ok(spawn_blocking(search).await?)
+        });
+        Ok(search.await?)
     }
 }

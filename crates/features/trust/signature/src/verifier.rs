@@ -57,13 +57,13 @@ impl Verifier {
     fn check_binding(&self, images: &[ClaimedImage], subject: &Subject) -> Result<bool, Rejection> {
         let first = images.first().ok_or_else(|| Rejection::malformed("no image is named"))?;
         let mut rejection = Rejection::OtherImage(first.digest.clone());
+
         for image in images.iter().filter(|image| image.digest == subject.digest) {
-            match &image.repository {
-                Some(name) if !self.is_repository_of(name, subject) => {
-                    rejection = Rejection::OtherRepository(name.clone());
-                }
-                name => return Ok(name.is_some()),
+            let Some(name) = &image.repository else { return Ok(false) };
+            if self.is_repository_of(name, subject) {
+                return Ok(true);
             }
+            rejection = Rejection::OtherRepository(name.clone());
         }
         Err(rejection)
     }
@@ -81,6 +81,7 @@ impl Verifier {
         if let Some(key) = key {
             return Ok(Signer::KeyFingerprint(key.fingerprint()));
         }
+
         let bundle = claim.keyless.ok_or(Rejection::UnknownKey)??;
         let authorities = self.authorities.get_or_init(|| Authorities::new(&self.trusted_root));
         let authorities =

@@ -45,6 +45,7 @@ pub async fn try_verify(
 ) -> Result<ImageEvidence> {
     let slot = swarm_budget::acquire_slot().await;
     let (subject, download) = download(images, reference, auth, restriction).await?;
+
     let verifier = Verifier::new(policy, images.registries().as_ref().clone());
     let evidence = swarm_budget::spawn_blocking(move || {
         // The evaluation continues if the request is canceled.
@@ -93,12 +94,14 @@ async fn download_from(
 fn evaluate(verifier: &Verifier, subject: &Subject, download: Download) -> ImageEvidence {
     let mut evidence = empty_evidence(subject.digest.clone());
     let mut problems = download.problems;
+
     for layer in &download.layers {
         match verifier.verify(layer, subject) {
             Ok(signer) => add_signer(&mut evidence.signers, signer),
             Err(rejection) => problems.push(rejection.to_string()),
         }
     }
+
     for problem in problems {
         push_unique(&mut evidence.problems, problem);
     }

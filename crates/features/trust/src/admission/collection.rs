@@ -50,16 +50,19 @@ impl Collection {
         mut collected: Collected,
     ) -> Self {
         let images = admission.pending.register(lookups.keys().chain(collected.keys()).cloned());
+
         let admission = Admission::new(admission.verifier.clone(), admission.scans.clone());
         let policy: TrustPolicy = cluster.trust_policy.clone().unwrap_or_default();
         let hosts = cluster.registry.as_ref().map(|r| r.hosts.clone()).unwrap_or_default();
         let deadline = Instant::now() + MAX_ADMISSION_TIME;
+
         let task = AbortOnDropHandle::new(swarm_budget::spawn(async move {
             let evaluator = Evaluator { policy: &policy, registry_hosts: &hosts };
             let mut pending = Vec::new();
             for (image, lookup) in lookups {
                 pending.push(collect_one(&admission, evaluator, image, lookup, deadline));
             }
+
             let results = futures::stream::iter(pending).buffer_unordered(CONCURRENCY);
             collected.extend(results.collect::<Vec<_>>().await);
             collected
@@ -69,8 +72,9 @@ impl Collection {
 
     /// Waits for the result. Cancel safe.
     pub async fn finish(&mut self) -> Result<Collected, ApiError> {
-        let failed = |error| ApiError::Internal(format!("image verification failed: {error}"));
-        (&mut self.task).await.map_err(failed)
+        (&mut self.task)
+            .await
+            .map_err(|error| ApiError::Internal(format!("image verification failed: {error}")))
     }
 }
 

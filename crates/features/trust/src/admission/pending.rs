@@ -13,7 +13,9 @@ pub(super) struct PendingImages(Mutex<Vec<Weak<[String]>>>);
 
 impl PendingImages {
     pub fn register(&self, references: impl Iterator<Item = String>) -> PendingGuard {
-        let (guard, mut entries): (PendingGuard, _) = (references.collect(), self.0.lock());
+        let guard: PendingGuard = references.collect();
+
+        let mut entries = self.0.lock();
         entries.retain(|entry| entry.strong_count() > 0);
         entries.push(Arc::downgrade(&guard));
         guard

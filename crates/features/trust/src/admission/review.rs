@@ -1,4 +1,12 @@
 //! The admission of one request: its transaction, and the evidence that was collected for it.
+//!
+//! A deployment of an image that needs evidence takes three steps:
+//!
+//! 1. The transaction runs without evidence. `admit` notes the image as missing, and the
+//!    transaction is aborted.
+//! 2. A collection verifies and scans the missing images, outside of any transaction.
+//! 3. The transaction runs again. `pin` replaces each tag with the verified digest, and `admit`
+//!    evaluates the evidence.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +16,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_access::error::ApiError;
 use swarm_api::trust::{self, Evaluator, Violation};
-use swarm_api::{Cluster, FailureAction, ImageEvidence, Service, ServiceSpec, mount};
+use swarm_api::{Cluster, FailureAction, Service, ServiceSpec, mount};
 use swarm_control::image_query::ImageQuery;
 use swarm_control::write::{ImageAdmission, TransactionBody};
 use swarm_controller::clock::Clock;
@@ -28,11 +36,14 @@ pub(crate) struct Review {
     admission: Admission,
     /// Identifies the request across retries. Empty if the caller does not retry.
     key: String,
+    /// Empty except while the body of a transaction runs.
     state: Mutex<State>,
 }
 
+/// What one run of the transaction receives and finds out.
 #[derive(Default)]
 struct State {
+    /// Evidence that has been collected for this request.
     collected: Collected,
     /// Evidence that the current run of the transaction lacks.
     missing: BTreeMap<String, Lookup>,
@@ -55,35 +66,55 @@ impl Review {
         body: TransactionBody<'_>,
     ) -> Result<(), ApiError> {
         let respond_at = Instant::now() + RESPONSE_TIME;
+        // If this is the client's retry, its earlier attempt has left a collection running.
         let mut collection = self.admission.suspended.take(&self.key);
-        let mut collected = Collected::new();
+        let mut state = State::default();
+
         for _ in 0..=MAX_COLLECTIONS {
             // The images remain pending until the transaction has committed.
             let _pending = collection.as_ref().map(|collection| collection.images.clone());
             if let Some(collection) = collection.take() {
-                collected = self.wait(collection, respond_at).await?;
+                state.collected = self.wait(collection, respond_at).await?;
             }
-            let (mut missing, mut warnings) = (BTreeMap::new(), Vec::new());
-            let run = |tx: &mut Transaction| {
-                self.state.lock().collected = std::mem::take(&mut collected);
-                let result = body(tx);
-                let state = std::mem::take(&mut *self.state.lock());
-                (collected, warnings) = (state.collected, state.warnings);
-                missing = if result.is_ok() { state.missing } else { BTreeMap::new() };
-                if missing.is_empty() { result } else { Err(ApiError::Verifying) }
-            };
-            let result = store.transact_idempotent(clock.now_nanos(), request_id, run).await;
+
+            let result = store
+                .transact_idempotent(clock.now_nanos(), request_id, |tx| {
+                    self.run_body(&mut *body, tx, &mut state)
+                })
+                .await;
             if !matches!(result, Err(ApiError::Verifying)) {
-                self.count(result.as_ref().err(), &warnings);
+                self.count_violations(&result, &state.warnings);
                 return result;
             }
+
             let view = store.view();
             let cluster = view.cluster().ok_or_else(ApiError::initializing)?;
-            let earlier = std::mem::take(&mut collected);
-            collection = Some(Collection::start(&self.admission, cluster, missing, earlier));
+            let State { collected, missing, .. } = std::mem::take(&mut state);
+            collection = Some(Collection::start(&self.admission, cluster, missing, collected));
         }
+
         let message = "the services changed while their images were verified: try again";
         Err(ApiError::Conflict(message.into()))
+    }
+
+    /// Runs `body` once with the evidence in `state`, and stores its findings there. Fails with
+    /// [`ApiError::Verifying`] if the body succeeded but lacked evidence.
+    fn run_body(
+        &self,
+        body: TransactionBody<'_>,
+        tx: &mut Transaction,
+        state: &mut State,
+    ) -> Result<(), ApiError> {
+        // The body calls back into `pin` and `admit`, which find the evidence in `self.state`.
+        self.state.lock().collected = std::mem::take(&mut state.collected);
+        let result = body(tx);
+        *state = std::mem::take(&mut *self.state.lock());
+
+        if result.is_err() {
+            state.missing.clear();
+            return result;
+        }
+        if state.missing.is_empty() { Ok(()) } else { Err(ApiError::Verifying) }
     }
 
     /// Gives `service` the evidence that the rule of `image` requires. Returns false if it must be collected first.
@@ -96,19 +127,25 @@ impl Review {
         let Some(rule) = evaluator.rule_for(image).filter(|rule| rule.requires_evidence()) else {
             return true;
         };
+
+        // Collected evidence is keyed by the reference that the client wrote, not the pinned one.
         let key = self.unpinned(image).unwrap_or_else(|| image.to_owned());
         let mut state = self.state.lock();
         if let Some(evidence) = state.collected.get(&key) {
             service.image_evidence.insert(image.to_owned(), evidence.clone());
             return true;
         }
+
+        // Stored evidence that satisfies the rule is reused, unless the rule needs a current scan.
         if rule.max_severity.is_none() && evaluator.service_violation(service, image).is_none() {
             return true;
         }
+
         let Some(query) = ImageQuery::for_service(service, image) else {
             service.image_evidence.insert(key, unresolved("the image has no repository"));
             return true;
         };
+
         // Several services can use one image, and only some of them may have credentials.
         if state.missing.get(image).is_none_or(|other| other.query.auth.is_none()) {
             let known = service.image_evidence.get(image).cloned();
@@ -126,6 +163,7 @@ impl Review {
         if self.key.is_empty() {
             return collection.finish().await;
         }
+
         if let Ok(result) = timeout_at(respond_at, collection.finish()).await {
             return result;
         }
@@ -135,11 +173,16 @@ impl Review {
         }
     }
 
-    fn count(&self, error: Option<&ApiError>, warnings: &[Violation]) {
-        match error {
-            None => warnings.iter().for_each(|violation| self.admission.count(violation)),
-            Some(ApiError::Untrusted(_, violation)) => self.admission.count(violation),
-            Some(_) => {}
+    /// Adds the violations of a finished request to the metrics.
+    fn count_violations(&self, result: &Result<(), ApiError>, warnings: &[Violation]) {
+        match result {
+            Ok(()) => {
+                for violation in warnings {
+                    self.admission.count(violation);
+                }
+            }
+            Err(ApiError::Untrusted(_, violation)) => self.admission.count(violation),
+            Err(_) => {}
         }
     }
 }
@@ -187,33 +230,42 @@ impl ImageAdmission for Review {
 
     fn unpinned(&self, image: &str) -> Option<String> {
         let state = self.state.lock();
-        let is_source = |(name, evidence): &(&String, &ImageEvidence)| {
-            trust::pin(name, evidence).as_deref() == Some(image)
-        };
-        state.collected.iter().find(is_source).map(|(name, _)| name.clone())
+        let (source, _) = state
+            .collected
+            .iter()
+            .find(|(name, evidence)| trust::pin(name, evidence).as_deref() == Some(image))?;
+        Some(source.clone())
     }
 
     fn admit(&self, view: &View, service: &mut Service) -> Result<(), ApiError> {
         let Some(evaluator) = view.cluster().and_then(Cluster::trust_evaluator) else {
             return Ok(());
         };
+
         // A stopped service that resumes a canary release also starts tasks of its stable version.
         let was_stopped = view.get::<Service>(&service.id).is_some_and(Service::is_stopped);
-        let stable =
-            service.previous_spec.as_ref().filter(|_| was_stopped && service.canary.is_some());
-        for image in [images(service.spec.as_ref()), images(stable)].concat() {
+        let mut starting_images = images(service.spec.as_ref());
+        if was_stopped && service.canary.is_some() {
+            starting_images.extend(images(service.previous_spec.as_ref()));
+        }
+
+        for image in starting_images {
+            // Continue without the evidence, so that one collection covers all images.
             if !self.update_evidence(&evaluator, service, &image) {
                 continue;
             }
-            match evaluator.service_violation(service, &image) {
-                Some(violation) if violation.is_enforced() => {
-                    let subject = format!("service {}", service.spec_name());
-                    return Err(ApiError::Untrusted(subject, Box::new(violation)));
-                }
-                warning => self.state.lock().warnings.extend(warning),
+
+            let Some(violation) = evaluator.service_violation(service, &image) else { continue };
+            if violation.is_enforced() {
+                let subject = format!("service {}", service.spec_name());
+                return Err(ApiError::Untrusted(subject, Box::new(violation)));
             }
+            self.state.lock().warnings.push(violation);
         }
-        // An automatic rollback cannot collect evidence, and the previous image may be older than its rule.
+
+        // The previous image may have been deployed before its rule was added. If this update
+        // fails, the automatic rollback needs evidence for that image but cannot collect it, so do
+        // it now.
         let config = service.spec.as_ref().and_then(|spec| spec.update.as_ref());
         if config.is_some_and(|config| config.failure_action() == FailureAction::FailureRollback) {
             for image in images(service.previous_spec.as_ref()) {

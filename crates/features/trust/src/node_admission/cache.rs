@@ -33,12 +33,17 @@ impl Cache {
         if content.entries.get(&key) == Some(&evidence) {
             return;
         }
+
         content.entries.remove(&key);
         evict_if_full(&mut content);
         content.entries.insert(key, evidence);
-        let (path, bytes) = (self.path.clone(), content.encode_to_vec());
-        let write = move || swarm_disk::write_atomic(&path, 0o600, &bytes).map(drop);
-        let result = tokio::task::spawn_blocking(write).await;
+
+        let path = self.path.clone();
+        let bytes = content.encode_to_vec();
+        let result = tokio::task::spawn_blocking(move || {
+            swarm_disk::write_atomic(&path, 0o600, &bytes).map(drop)
+        })
+        .await;
         if let Err(error) = result.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(%error, "failed to store image evidence");
         }
@@ -51,6 +56,7 @@ impl Cache {
             let bytes = tokio::fs::read(&self.path).await.unwrap_or_default();
             *content = EvidenceCache::decode(bytes.as_slice()).ok();
         }
+
         MutexGuard::map(content, |content| content.get_or_insert_default())
     }
 }

@@ -44,7 +44,10 @@ pub(super) async fn decide(
     options: &AdmissionOptions,
     facts: &impl Facts,
 ) -> Option<Violation> {
-    let (mut violations, mut claims) = (Vec::new(), Vec::<Claim<'_>>::new());
+    // Rejections by the rules of repositories other than the requested one.
+    let mut rejections = Vec::new();
+    let mut claims: Vec<Claim<'_>> = Vec::new();
+
     for name in repositories(candidate) {
         let rule = evaluator.rule_for(&name.tagged_name());
         let violation = match rule {
@@ -53,39 +56,50 @@ pub(super) async fn decide(
             }
             _ => None,
         };
+
         let is_requested = candidate.reference.as_ref() == Some(name);
+        let is_rejected = violation.as_ref().is_some_and(Violation::is_enforced);
+        if is_rejected && is_requested {
+            return violation;
+        }
+
         // An image that the node already had does not depend on the repositories that also have it.
         let is_relevant = is_requested || candidate.reference.is_none() || !candidate.predates_pull;
-        match violation {
-            Some(violation) if violation.is_enforced() && is_requested => return Some(violation),
-            Some(violation) if violation.is_enforced() => {
-                violations.extend(is_relevant.then_some(violation));
-            }
-            violation => {
-                let warning = violation.filter(|_| is_relevant);
-                if is_source(candidate, name, rule) {
-                    return first_warning(claims).or(warning);
-                }
-                claims.push(Claim { name, rule, warning });
-            }
+        let violation = if is_relevant { violation } else { None };
+
+        if is_rejected {
+            rejections.extend(violation);
+        } else if is_source(candidate, name, rule) {
+            return first_warning(claims).or(violation);
+        } else {
+            claims.push(Claim { name, rule, warning: violation });
         }
     }
-    if !claims.iter().any(|claim| claim.rule.is_some()) {
-        violations.extend(unnamed_violation(evaluator, candidate));
+
+    // No repository that allows the image is known to be its source.
+    if !claims.iter().any(|claim| claim.rule.is_some())
+        && let Some(violation) = unnamed_violation(evaluator, candidate)
+        && (violation.is_enforced() || !options.skip_warnings)
+    {
+        rejections.push(violation);
     }
-    violations.retain(|violation| violation.is_enforced() || !options.skip_warnings);
-    let Some(violation) = violations.into_iter().next() else { return first_warning(claims) };
+    let Some(rejection) = rejections.into_iter().next() else { return first_warning(claims) };
+
+    // A user can tag a rejected image with an allowed name. That name therefore overrides the
+    // rejection only if its repository really has the image.
     for claim in claims {
         if claim.rule.is_some() && facts.is_in_registry(claim.name).await {
             return claim.warning;
         }
     }
-    Some(violation)
+    Some(rejection)
 }
 
 /// Returns one name in each repository to consider, starting with the requested one.
 fn repositories(candidate: &Candidate) -> Vec<&ImageRef> {
-    let other_names = candidate.names.iter().filter(|_| candidate.reference.is_none());
+    // The other local names matter only if no name was requested.
+    let other_names = if candidate.reference.is_none() { &candidate.names[..] } else { &[] };
+
     let mut names: Vec<&ImageRef> = Vec::new();
     for name in candidate.reference.iter().chain(&candidate.pulled_from).chain(other_names) {
         if names.len() < MAX_REPOSITORIES && !names.iter().any(|n| is_same_repository(n, name)) {
@@ -112,15 +126,15 @@ async fn evaluate(
     name: &ImageRef,
     facts: &impl Facts,
 ) -> Option<Violation> {
-    let evidence = match rule.requires_evidence() {
-        true => Some(facts.evidence(name, rule).await),
-        false => None,
-    };
+    let evidence =
+        if rule.requires_evidence() { Some(facts.evidence(name, rule).await) } else { None };
+
     // The evidence may describe an index that lists the requested digest.
     let violation = evaluator.rule_violation(rule, &name.tagged_name(), evidence.as_ref())?;
-    let image = match candidate.reference.as_ref() == Some(name) {
-        true => candidate.name.clone(),
-        false => format!("{} ({})", candidate.name, name.familiar_name()),
+    let image = if candidate.reference.as_ref() == Some(name) {
+        candidate.name.clone()
+    } else {
+        format!("{} ({})", candidate.name, name.familiar_name())
     };
     Some(Violation { image, ..violation })
 }

@@ -13,9 +13,10 @@ use swarm_reference::ImageRef;
 use swarm_rpc::node_trust_client::NodeTrustClient;
 use swarm_rpc::vulnerabilities_client::VulnerabilitiesClient;
 use swarm_rpc::{GetImageEvidenceRequest, GetScanVerdictRequest};
+use swarm_signature::SignatureError;
 use tokio::time::timeout;
-use tonic::Code;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 use super::cache::Cache;
 use super::decision::{Facts, is_same_repository};
@@ -42,11 +43,44 @@ pub(super) struct Collector<'a> {
 }
 
 /// The reason why a reference yields no evidence.
+#[derive(Debug, thiserror::Error)]
 enum LookupError {
-    /// The repository does not have the content under this reference.
-    Absent(String),
-    /// Other references would fail too.
-    Failed(String),
+    #[error("the image was not pulled from a registry")]
+    NotPulled,
+    #[error("the registry does not have the image of this node")]
+    NotInRegistry,
+    #[error("the image of this node differs from that in {repository}: pull it")]
+    Differs { repository: String },
+    /// The managers returned evidence for other content, with these problems.
+    #[error("{}", .0.join("; "))]
+    NotConfirmed(Vec<String>),
+
+    #[error("timed out waiting for the registry")]
+    Timeout,
+    #[error("registry {registry} requires credentials: log in and pull the image again")]
+    CredentialsRequired { registry: String },
+    /// Credentials are required, but the evidence of an earlier pull is available.
+    #[error("as of the last pull: pull the image again to check for newer signatures")]
+    NotRefreshed,
+    #[error("{NO_MANAGER}")]
+    NoManager,
+    #[error("{}", .0.message())]
+    Manager(Status),
+    #[error("{}", error_message(.0))]
+    Image(ImageError),
+    #[error("{}", error_message(.0))]
+    Signature(SignatureError),
+}
+
+impl LookupError {
+    /// Returns whether the repository merely lacks the content under this reference. After any
+    /// other error, further references would fail too.
+    fn is_absent(&self) -> bool {
+        matches!(
+            self,
+            Self::NotPulled | Self::NotInRegistry | Self::Differs { .. } | Self::NotConfirmed(_)
+        )
+    }
 }
 
 impl Facts for Collector<'_> {
@@ -57,23 +91,20 @@ impl Facts for Collector<'_> {
     ) -> BoxFuture<'a, ImageEvidence> {
         Box::pin(async move {
             let cached = self.cached(name).await;
-            let mut evidence = match &cached {
-                _ if !self.needs_registry(name, rule) => {
-                    cached.clone().unwrap_or_else(|| self.unverified())
+            let mut evidence = if self.needs_registry(name, rule) {
+                match cached {
+                    Some(cached) if self.can_reuse(&cached, rule) => cached,
+                    cached => self.look_up(name, Some(rule), cached.as_ref()).await,
                 }
-                Some(cached)
-                    if !self.options.refresh
-                        && cached.verified_at.is_some()
-                        && self.is_sufficient(Some(rule), cached) =>
-                {
-                    cached.clone()
-                }
-                _ => self.look_up(name, Some(rule), cached.as_ref()).await,
+            } else {
+                cached.unwrap_or_else(|| self.unverified())
             };
+
             let is_signed = self.is_sufficient(Some(rule), &evidence);
             if is_signed && rule.max_severity.is_some() && !evidence.digest.is_empty() {
                 self.update_scan(name, &mut evidence).await;
             }
+
             self.store(name, &evidence).await;
             evidence
         })
@@ -92,6 +123,13 @@ impl Facts for Collector<'_> {
 }
 
 impl Collector<'_> {
+    fn can_reuse(&self, cached: &ImageEvidence, rule: &TrustRule) -> bool {
+        !self.options.refresh
+            && cached.verified_at.is_some()
+            && self.is_sufficient(Some(rule), cached)
+    }
+
+    /// Returns the cached evidence with the most signers among the candidate's manifests.
     async fn cached(&self, name: &ImageRef) -> Option<ImageEvidence> {
         let mut found: Option<ImageEvidence> = None;
         for manifest in &self.candidate.manifests {
@@ -139,21 +177,29 @@ impl Collector<'_> {
         rule: Option<&TrustRule>,
         cached: Option<&ImageEvidence>,
     ) -> ImageEvidence {
-        let result = timeout(LOOKUP_TIMEOUT, self.search(name, rule)).await;
-        let result = result.unwrap_or_else(|_| Err("timed out waiting for the registry".into()));
+        let result = timeout(LOOKUP_TIMEOUT, self.search(name, rule))
+            .await
+            .unwrap_or(Err(LookupError::Timeout));
+
         let mut evidence = match result {
             Ok(evidence) => {
                 let scan = cached.and_then(|cached| cached.scan.clone());
                 let verified_at = Some(time::timestamp(SystemTime::now()));
                 ImageEvidence { scan, verified_at, ..evidence }
             }
-            Err(problem) => {
+            Err(error) => {
                 let verified = cached.filter(|cached| cached.verified_at.is_some());
-                ImageEvidence { problems: vec![problem], ..verified.cloned().unwrap_or_default() }
+                ImageEvidence {
+                    problems: vec![error.to_string()],
+                    ..verified.cloned().unwrap_or_default()
+                }
             }
         };
+
         evidence.problems.truncate(MAX_PROBLEMS);
-        evidence.problems.iter_mut().for_each(|p| truncate_middle(p, MAX_PROBLEM_LEN));
+        for problem in &mut evidence.problems {
+            truncate_middle(problem, MAX_PROBLEM_LEN);
+        }
         evidence
     }
 
@@ -162,34 +208,48 @@ impl Collector<'_> {
         &self,
         name: &ImageRef,
         rule: Option<&TrustRule>,
-    ) -> Result<ImageEvidence, String> {
-        let mut best = Err("the image was not pulled from a registry".to_owned());
+    ) -> Result<ImageEvidence, LookupError> {
+        let mut first_found = None;
+        let mut last_absence = LookupError::NotPulled;
+
         for reference in self.references(name) {
             match self.verify(&reference).await {
                 Ok(evidence) if self.is_sufficient(rule, &evidence) => return Ok(evidence),
-                Ok(evidence) => best = best.or(Ok(evidence)),
-                Err(LookupError::Absent(problem)) => best = best.or(Err(problem)),
-                Err(LookupError::Failed(problem)) => return Err(problem),
+                Ok(evidence) => first_found = first_found.or(Some(evidence)),
+                Err(error) if error.is_absent() => last_absence = error,
+                Err(error) => return Err(error),
             }
         }
-        best
+        first_found.ok_or(last_absence)
     }
 
     /// Returns the references that may cover the content, most likely first. The name finds an index that is not stored.
     fn references(&self, name: &ImageRef) -> Vec<ImageRef> {
         let Candidate { manifests, indexes, names, .. } = self.candidate;
-        let known = names.iter().filter(|other| is_same_repository(other, name));
-        let known: Vec<_> = known.filter_map(|other| other.digest.as_ref()).collect();
+        let named_digests: Vec<&String> = names
+            .iter()
+            .filter(|other| is_same_repository(other, name))
+            .filter_map(|other| other.digest.as_ref())
+            .collect();
+
+        // The requested digest comes first, then those that the image has in this repository.
         let mut digests: Vec<&String> = indexes.iter().chain(manifests).collect();
-        digests.sort_by_key(|d| (name.digest.as_ref() != Some(*d), !known.contains(d)));
+        digests.sort_by_key(|digest| {
+            (name.digest.as_ref() != Some(*digest), !named_digests.contains(digest))
+        });
         digests.truncate(MAX_DIGESTS);
-        let is_new = name.digest.as_ref().is_none_or(|digest| !digests.contains(&digest));
-        let by_digest = digests.iter().map(|digest| ImageRef { tag: None, ..name.pinned(digest) });
-        by_digest.chain((is_new && !manifests.is_empty()).then(|| name.clone())).collect()
+
+        let mut references: Vec<ImageRef> =
+            digests.iter().map(|digest| ImageRef { tag: None, ..name.pinned(digest) }).collect();
+        let is_covered = name.digest.as_ref().is_some_and(|digest| digests.contains(&digest));
+        if !is_covered && !manifests.is_empty() {
+            references.push(name.clone());
+        }
+        references
     }
 
     async fn verify(&self, reference: &ImageRef) -> Result<ImageEvidence, LookupError> {
-        let (images, options) = (self.images, self.options);
+        let Self { images, options, .. } = *self;
         let confirmed = images.confirm_in_registry(reference, &self.candidate.manifests, options);
         let digest = match confirmed.await {
             Ok(Some(digest)) => digest,
@@ -198,23 +258,26 @@ impl Collector<'_> {
             Err(ImageError::Unauthorized { registry, .. }) => {
                 return Err(self.unauthorized(reference, registry).await);
             }
-            Err(error) => return Err(error.into()),
+            Err(ImageError::NotInRegistry { .. }) => return Err(LookupError::NotInRegistry),
+            Err(error) => return Err(LookupError::Image(error)),
         };
-        let (pinned, restriction) = (reference.pinned(&digest), options.restriction.as_ref());
+
+        let pinned = reference.pinned(&digest);
+        let restriction = options.restriction.as_ref();
         let policy = self.evaluator.policy;
         swarm_signature::try_verify(images, &pinned, options.auth.clone(), restriction, policy)
             .await
-            .map_err(|error| LookupError::Failed(error_message(&error)))
+            .map_err(LookupError::Signature)
     }
 
     /// Describes a denied lookup. If a pull has verified the image, its result is the cause of the violation.
     async fn unauthorized(&self, name: &ImageRef, registry: String) -> LookupError {
         let is_verified = self.cached(name).await.is_some_and(|e| e.verified_at.is_some());
-        LookupError::Failed(if is_verified && self.options.auth.is_none() {
-            "as of the last pull: pull the image again to check for newer signatures".to_owned()
+        if is_verified && self.options.auth.is_none() {
+            LookupError::NotRefreshed
         } else {
-            format!("registry {registry} requires credentials: log in and pull the image again")
-        })
+            LookupError::CredentialsRequired { registry }
+        }
     }
 
     /// Obtains the evidence for an image of the cluster registry, which only managers can read.
@@ -224,23 +287,29 @@ impl Collector<'_> {
         if !reference.digest.as_ref().is_some_and(is_local) {
             return Err(differs(reference));
         }
-        let channel =
-            self.managers.clone().ok_or_else(|| LookupError::Failed(NO_MANAGER.into()))?;
+
+        let channel = self.managers.clone().ok_or(LookupError::NoManager)?;
         let request = GetImageEvidenceRequest { reference: reference.to_string() };
-        let response = NodeTrustClient::new(channel).get_image_evidence(request).await;
-        let response = response.map_err(|status| LookupError::Failed(status.message().into()))?;
-        match response.into_inner().evidence.unwrap_or_default() {
-            evidence if is_local(&evidence.digest) => Ok(evidence),
-            evidence => Err(LookupError::Absent(evidence.problems.join("; "))),
+        let response = NodeTrustClient::new(channel)
+            .get_image_evidence(request)
+            .await
+            .map_err(LookupError::Manager)?;
+
+        let evidence = response.into_inner().evidence.unwrap_or_default();
+        if !is_local(&evidence.digest) {
+            return Err(LookupError::NotConfirmed(evidence.problems));
         }
+        Ok(evidence)
     }
 
     /// Replaces the scan result with the managers' current one. The previous result applies while they are unreachable.
     async fn update_scan(&self, name: &ImageRef, evidence: &mut ImageEvidence) {
         evidence.problems.clear();
         let Some(channel) = self.managers.clone() else {
-            return evidence.problems.push(NO_MANAGER.into());
+            evidence.problems.push(NO_MANAGER.into());
+            return;
         };
+
         let auth = self.options.auth.as_ref().map(|auth| to_api_auth(auth, name));
         let request =
             GetScanVerdictRequest { image: name.pinned(&evidence.digest).familiar(), auth };
@@ -248,7 +317,9 @@ impl Collector<'_> {
         match timeout(SCAN_TIMEOUT, client.get_scan_verdict(request)).await {
             Ok(Ok(verdict)) => evidence.scan = Some(verdict.into_inner()),
             Ok(Err(status)) => {
-                evidence.scan.take_if(|_| status.code() != Code::Unavailable);
+                if status.code() != Code::Unavailable {
+                    evidence.scan = None;
+                }
                 evidence.problems.push(status.message().to_owned());
             }
             Err(_) => evidence.problems.push("timed out waiting for the scan".into()),
@@ -256,20 +327,8 @@ impl Collector<'_> {
     }
 }
 
-impl From<ImageError> for LookupError {
-    fn from(error: ImageError) -> Self {
-        match error {
-            ImageError::NotInRegistry { .. } => {
-                Self::Absent("the registry does not have the image of this node".into())
-            }
-            error => Self::Failed(error_message(&error)),
-        }
-    }
-}
-
 fn differs(reference: &ImageRef) -> LookupError {
-    let name = reference.familiar_name();
-    LookupError::Absent(format!("the image of this node differs from that in {name}: pull it"))
+    LookupError::Differs { repository: reference.familiar_name() }
 }
 
 fn cache_key(name: &ImageRef, manifest: &str) -> String {
@@ -281,7 +340,8 @@ fn to_api_auth(auth: &RegistryAuth, name: &ImageRef) -> swarm_api::RegistryAuth 
         swarm_api::RegistryAuth { registry: name.registry.clone(), ..Default::default() };
     match auth {
         RegistryAuth::Basic { user, password } => {
-            (converted.username, converted.password) = (user.clone(), password.clone());
+            converted.username.clone_from(user);
+            converted.password.clone_from(password);
         }
         RegistryAuth::Identity(token) => converted.identity_token.clone_from(token),
     }

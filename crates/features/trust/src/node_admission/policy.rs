@@ -37,12 +37,13 @@ impl PolicyStore {
         location: PolicyLocation,
         session: watch::Receiver<SessionState>,
     ) -> Self {
-        let last = match tokio::fs::read(path(&location)).await {
+        let last = match tokio::fs::read(path(&location)).await.and_then(|bytes| decode(&bytes)) {
+            Ok(policy) => Some(policy),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
-            result => Some(result.and_then(|bytes| decode(&bytes)).unwrap_or_else(|error| {
+            Err(error) => {
                 tracing::error!(%error, "failed to read the trust policy, rejecting all images");
-                deny_all()
-            })),
+                Some(deny_all())
+            }
         };
         Self { location, session, last: Mutex::new(last) }
     }
@@ -52,7 +53,10 @@ impl PolicyStore {
         if let Some(message) = &self.session.borrow().message {
             return with_rules(message);
         }
-        self.last.lock().clone().filter(|_| (self.location.has_membership)())
+
+        // A node that has left its cluster is no longer subject to that cluster's policy.
+        let last = self.last.lock();
+        if last.is_some() && (self.location.has_membership)() { last.clone() } else { None }
     }
 
     /// Stores each policy that a session delivers. A failed write is repeated with the next change of the session.
@@ -60,6 +64,7 @@ impl PolicyStore {
         let mut session = self.session.clone();
         // `None` if the content of the file is unknown.
         let mut stored: Option<Option<NodeTrustPolicy>> = None;
+
         loop {
             let received = session.borrow_and_update().message.as_ref().map(with_rules);
             match received {
@@ -76,6 +81,7 @@ impl PolicyStore {
                     };
                 }
             }
+
             if session.changed().await.is_err() {
                 return;
             }
@@ -83,15 +89,17 @@ impl PolicyStore {
     }
 
     async fn write(&self, policy: Option<NodeTrustPolicy>) -> io::Result<()> {
-        let (dir, path) = (self.location.dir.clone(), path(&self.location));
-        let write = move || match policy {
+        let dir = self.location.dir.clone();
+        let path = path(&self.location);
+
+        tokio::task::spawn_blocking(move || match policy {
             Some(policy) => swarm_disk::with_reserved_space(&dir, || {
                 swarm_disk::write_atomic(&path, 0o600, &policy.encode_to_vec()).map(drop)
             }),
             None if path.exists() => std::fs::remove_file(&path),
             None => Ok(()),
-        };
-        tokio::task::spawn_blocking(write).await?
+        })
+        .await?
     }
 }
 

@@ -24,11 +24,17 @@ pub async fn test(
     admission: &Admission,
     request: TestTrustPolicyRequest,
 ) -> Result<TestTrustPolicyResponse, ApiError> {
-    let (view, reference) = (context.view().await?, parse(&request.reference)?);
-    let (name, evaluator) = (reference.familiar(), stored_cluster(&view)?.trust_evaluator());
-    let Some((evaluator, rule)) = evaluator.and_then(|e| Some((e, e.rule_for(&name)?))) else {
+    let view = context.view().await?;
+    let reference = parse(&request.reference)?;
+    let name = reference.familiar();
+
+    let Some(evaluator) = stored_cluster(&view)?.trust_evaluator() else {
         return Ok(TestTrustPolicyResponse::default());
     };
+    let Some(rule) = evaluator.rule_for(&name) else {
+        return Ok(TestTrustPolicyResponse::default());
+    };
+
     let access = match operator::restricted_client(context.client.as_ref()) {
         Some(operator) => image_rule(&view)?.access(operator, &reference),
         None => ImageAccess::Any,
@@ -37,10 +43,12 @@ pub async fn test(
     if rule.requires_evidence() {
         let query = ImageQuery { reference, auth: request.auth, access, stack: String::new() };
         let collect = Box::pin(admission.collect(&evaluator, &query, None));
-        let timed_out =
-            |_| ApiError::Conflict(format!("the scan of {name} is still running: retry"));
-        evidence = Some(timeout(TEST_TIMEOUT, collect).await.map_err(timed_out)?);
+        let Ok(collected) = timeout(TEST_TIMEOUT, collect).await else {
+            return Err(ApiError::Conflict(format!("the scan of {name} is still running: retry")));
+        };
+        evidence = Some(collected);
     }
+
     let violation = evaluator.rule_violation(rule, &name, evidence.as_ref());
     let violation = violation.map(|violation| violation.to_string()).unwrap_or_default();
     Ok(TestTrustPolicyResponse { rule: Some(rule.clone()), evidence, violation })
@@ -63,7 +71,9 @@ async fn for_node(
     admission: &Admission,
     reference: &str,
 ) -> Result<ImageEvidence, ApiError> {
-    let (view, reference) = (context.view().await?, parse(reference)?);
+    let view = context.view().await?;
+    let reference = parse(reference)?;
+
     let evaluator = stored_cluster(&view)?.trust_evaluator().filter(|evaluator| {
         reference.digest.is_some()
             && evaluator.registry_hosts.contains(&reference.registry)
@@ -74,6 +84,7 @@ async fn for_node(
                        is subject to a rule";
         return Err(ApiError::Denied(message.into()));
     };
+
     let query =
         ImageQuery { reference, auth: None, access: ImageAccess::Any, stack: String::new() };
     Ok(admission.verify(&query, evaluator.policy).await)

@@ -22,6 +22,20 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum size of a node's response in bytes.
 const MAX_RESPONSE_SIZE: usize = 512 << 10;
 
+/// Why a node gave no response.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("the node is down")]
+    NodeDown,
+    #[error(transparent)]
+    Channel(#[from] swarm_ca::CaError),
+    /// The message may come from the node, which is not trusted.
+    #[error("{}", escape_single_line(&status_cause(.0)))]
+    Rpc(Status),
+    #[error("no response within {} s", .0.as_secs())]
+    Timeout(Duration),
+}
+
 /// Waits until the nodes have received the stored policy, so that a command that follows the change is subject to it.
 /// Returns a warning for each node that has not.
 pub async fn await_policy(context: &ControlContext) -> Vec<String> {
@@ -29,11 +43,14 @@ pub async fn await_policy(context: &ControlContext) -> Vec<String> {
     let call = |mut peer: PeerClient<Channel>| async move {
         peer.await_trust_policy(AwaitTrustPolicyRequest { version }).await
     };
-    let results = call_nodes(context, CONFIRMATION_TIMEOUT, call).await;
-    let warning = |(node, result): (String, Result<_, String>)| {
-        Some(format!("node {node} does not apply the new policy yet: {}", result.err()?))
-    };
-    results.into_iter().filter_map(warning).collect()
+
+    let mut warnings = Vec::new();
+    for (node, result) in call_nodes(context, CONFIRMATION_TIMEOUT, call).await {
+        if let Err(error) = result {
+            warnings.push(format!("node {node} does not apply the new policy yet: {error}"));
+        }
+    }
+    warnings
 }
 
 /// Returns the violations by the standalone containers of all nodes.
@@ -41,6 +58,7 @@ pub async fn container_violations(context: &ControlContext) -> GetTrustStatusRes
     let call = |mut peer: PeerClient<Channel>| async move {
         peer.list_trust_violations(ListTrustViolationsRequest {}).await
     };
+
     let mut status = GetTrustStatusResponse::default();
     for (node, result) in call_nodes(context, STATUS_TIMEOUT, call).await {
         let ListTrustViolationsResponse { violations, unchecked } = match result {
@@ -54,6 +72,7 @@ pub async fn container_violations(context: &ControlContext) -> GetTrustStatusRes
         if unchecked > 0 {
             status.warnings.push(format!("{unchecked} containers of node {node} were not checked"));
         }
+
         // A node can report only on its own containers.
         status.violations.extend(violations.into_iter().map(|violation| WorkloadViolation {
             kind: Kind::Container.into(),
@@ -69,28 +88,31 @@ async fn call_nodes<T, F, Fut>(
     context: &ControlContext,
     timeout: Duration,
     call: F,
-) -> Vec<(String, Result<T, String>)>
+) -> Vec<(String, Result<T, CallError>)>
 where
     F: Fn(PeerClient<Channel>) -> Fut + Copy,
     Fut: Future<Output = Result<Response<T>, Status>>,
 {
     let Some(credentials) = &context.credentials else { return Vec::new() };
+
     let deadline = Instant::now() + timeout;
     let mut calls = Vec::new();
     for node in context.store.view().all::<Node>() {
-        let (hostname, peer) = (node.hostname().to_owned(), connect(credentials, node));
+        let hostname = node.hostname().to_owned();
+        let peer = connect(credentials, node);
         calls.push(async move {
             let result = match peer {
                 Ok(peer) => match timeout_at(deadline, call(peer)).await {
                     Ok(Ok(response)) => Ok(response.into_inner()),
-                    Ok(Err(status)) => Err(escape_single_line(&status_cause(&status)).to_string()),
-                    Err(_) => Err(format!("no response within {} s", timeout.as_secs())),
+                    Ok(Err(status)) => Err(CallError::Rpc(status)),
+                    Err(_) => Err(CallError::Timeout(timeout)),
                 },
                 Err(error) => Err(error),
             };
             (hostname, result)
         });
     }
+
     let mut results: Vec<_> = stream::iter(calls).buffer_unordered(MAX_CONCURRENCY).collect().await;
     results.sort_by(|a, b| a.0.cmp(&b.0));
     results
@@ -99,11 +121,11 @@ where
 fn connect(
     credentials: &swarm_ca::Credentials,
     node: &Node,
-) -> Result<PeerClient<Channel>, String> {
+) -> Result<PeerClient<Channel>, CallError> {
     if !node.is_ready() {
-        return Err("the node is down".into());
+        return Err(CallError::NodeDown);
     }
     let addr = node.description.as_ref().map_or("", |description| &description.listen_addr);
-    let channel = credentials.peer_channel(addr, &node.id).map_err(|error| error.to_string())?;
+    let channel = credentials.peer_channel(addr, &node.id)?;
     Ok(PeerClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE))
 }

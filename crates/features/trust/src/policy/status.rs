@@ -22,6 +22,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of images that are verified concurrently.
 const MAX_CONCURRENCY: usize = 8;
 
+/// Returns the violations, and warnings about the nodes that could not be checked.
 pub async fn get(
     context: &ControlContext,
     admission: &Admission,
@@ -33,17 +34,26 @@ pub async fn get(
     };
     let (mut status, verified) =
         tokio::join!(nodes::container_violations(context), verify(admission, evaluator, &view));
+
     for service in view.all::<Service>() {
         let mut violations = admission.current_violations(&evaluator, service);
-        let fresh = violations.iter().filter_map(|v| verified.get_key_value(&v.image));
-        let fresh: Vec<_> = fresh.map(|(image, found)| (image.clone(), found.clone())).collect();
+
+        // An image that has just been verified may no longer be a violation.
+        let mut fresh = Vec::new();
+        for Violation { image, .. } in &violations {
+            if let Some(evidence) = verified.get(image) {
+                fresh.push((image.clone(), evidence.clone()));
+            }
+        }
         if !fresh.is_empty() {
             let mut service = service.clone();
             service.image_evidence.extend(fresh);
             violations = admission.current_violations(&evaluator, &service);
         }
+
         status.violations.extend(violations.into_iter().map(|v| describe(service, v)));
     }
+
     status.violations.sort_by(|a, b| (a.kind, &a.name, &a.node).cmp(&(b.kind, &b.name, &b.node)));
     Ok(status)
 }
@@ -56,6 +66,7 @@ async fn verify(
     view: &View,
 ) -> BTreeMap<String, ImageEvidence> {
     use ViolationReason::{NotSigned, NotVerified, RepositoryNotSigned, Unresolved};
+
     let mut queries = BTreeMap::new();
     for service in view.all::<Service>() {
         for Violation { image, reason, .. } in evaluator.service_violations(service) {
@@ -67,13 +78,16 @@ async fn verify(
             }
         }
     }
-    let (deadline, mut lookups) = (Instant::now() + VERIFY_TIMEOUT, Vec::new());
+
+    let deadline = Instant::now() + VERIFY_TIMEOUT;
+    let mut lookups = Vec::new();
     for (image, query) in queries {
         lookups.push(async move {
             let evidence = timeout_at(deadline, admission.verify(&query, evaluator.policy));
             Some((image, evidence.await.ok()?))
         });
     }
+
     let results: Vec<_> = stream::iter(lookups).buffer_unordered(MAX_CONCURRENCY).collect().await;
     results.into_iter().flatten().collect()
 }

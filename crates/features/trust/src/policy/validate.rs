@@ -13,33 +13,44 @@ const MAX_RULE_SIZE: usize = 2 << 10;
 
 /// Validates `rule` and returns its stored form.
 pub fn normalize(mut rule: TrustRule) -> Result<TrustRule, ApiError> {
-    let invalid = |message: &str| Err(ApiError::Invalid(message.to_owned()));
     if rule.encoded_len() > MAX_RULE_SIZE {
-        return invalid(&format!("the rule exceeds {MAX_RULE_SIZE} bytes"));
+        return Err(invalid(&format!("the rule exceeds {MAX_RULE_SIZE} bytes")));
     }
+
     rule.prefix = normalize_prefix(&rule.prefix).map_err(|e| ApiError::Invalid(e.to_string()))?;
     if TrustMode::try_from(rule.mode).is_err() {
-        return invalid("invalid mode: expected enforce or warn");
+        return Err(invalid("invalid mode: expected enforce or warn"));
     }
     if rule.max_severity.is_some_and(|value| VulnerabilitySeverity::try_from(value).is_err()) {
-        return invalid("invalid maximum severity");
+        return Err(invalid("invalid maximum severity"));
     }
+
     if rule.deny && (rule.requires_signature() || rule.max_severity.is_some()) {
-        return invalid("a rule that denies all images cannot have signers or a maximum severity");
+        return Err(invalid(
+            "a rule that denies all images cannot have signers or a maximum severity",
+        ));
     }
     if rule.require_repository && !rule.requires_signature() {
-        return invalid("--require-repository applies to signatures: add --key or --identity");
+        return Err(invalid("--require-repository applies to signatures: add --key or --identity"));
     }
-    rule.identities.iter().try_for_each(identity)?;
+    for keyless in &rule.identities {
+        identity(keyless)?;
+    }
+
     rule.keys.sort();
     rule.keys.dedup();
     Ok(rule)
 }
 
+fn invalid(message: &str) -> ApiError {
+    ApiError::Invalid(message.to_owned())
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control())
+}
+
 fn identity(KeylessIdentity { issuer, subject }: &KeylessIdentity) -> Result<(), ApiError> {
-    let is_word = |text: &str| {
-        !text.is_empty() && !text.contains(|c: char| c.is_whitespace() || c.is_control())
-    };
     let host = issuer.strip_prefix("https://").or_else(|| issuer.strip_prefix("http://"));
     if !host.is_some_and(is_word) || issuer.contains('*') {
         return Err(ApiError::Invalid(format!(
@@ -60,7 +71,7 @@ pub fn trusted_root(codec: &dyn KeyCodec, root: &[u8]) -> Result<(), ApiError> {
         let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
         return Err(ApiError::Invalid(message));
     }
-    codec.validate_trusted_root(root).map_err(ApiError::Invalid)
+    codec.validate_trusted_root(root).map_err(|error| ApiError::Invalid(error.to_string()))
 }
 
 #[cfg(test)]

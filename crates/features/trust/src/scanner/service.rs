@@ -68,7 +68,12 @@ impl ScannerControl for ScannerService {
         audit::set_object(&request, |_| "scanner".into());
         let data =
             request.into_inner().map_ok(|chunk| chunk.data).map_err(io::Error::other).boxed();
-        let file = self.scanner.host.store_file(data).await.map_err(ApiError::Conflict)?;
+        let file = self
+            .scanner
+            .host
+            .store_file(data)
+            .await
+            .map_err(|error| ApiError::Conflict(error.to_string()))?;
         Ok(Response::new(file))
     }
 
@@ -94,8 +99,10 @@ impl ScannerControl for ScannerService {
         request: Request<ImportScanDatabaseRequest>,
     ) -> Result<Response<ScanDatabase>, Status> {
         let context = self.begin("import_scan_database", &request)?;
-        stored_config(&context.view().await?)
-            .ok_or_else(|| ApiError::Conflict(NOT_SET_UP.into()))?;
+        if stored_config(&context.view().await?).is_none() {
+            return Err(ApiError::Conflict(NOT_SET_UP.into()).into());
+        }
+
         let database = Some(request.into_inner().file.unwrap_or_default());
         let request = SetupScannerRequest { database, ..Default::default() };
         let config = setup::apply(&context, &*self.scanner.host, request).await?;
@@ -114,7 +121,8 @@ impl ScannerControl for ScannerService {
         &self,
         request: Request<CheckScannerRequest>,
     ) -> Result<Response<CheckScannerResponse>, Status> {
-        usable_config(&self.context.view().await?, parse_output(request.get_ref().output)?)?;
+        let view = self.context.view().await?;
+        usable_config(&view, parse_output(request.get_ref().output)?)?;
         Ok(Response::new(CheckScannerResponse {}))
     }
 
@@ -126,20 +134,28 @@ impl ScannerControl for ScannerService {
             Some(Caller::Node { role: NodeRole::Manager, .. }) => &self.manager_scans,
             _ => &self.worker_scans,
         };
+
         // The request does not wait, because its unread data would stall the other streams of its connection.
         let _pending = scans.try_acquire().map_err(|_| {
             ApiError::RateLimited(format!("{MAX_PENDING_SCANS} scans are in progress: retry later"))
         })?;
+
         let mut messages = request.into_inner();
         let header = messages.message().await?.unwrap_or_default();
         if !is_image_id(&header.image) {
             ImageRef::parse(&header.image).map_err(|e| ApiError::Invalid(e.to_string()))?;
         }
+
         let output = parse_output(header.output)?;
         let config = usable_config(&self.context.store.view(), output)?;
         let archive = messages.map_ok(|message| message.data).map_err(io::Error::other).boxed();
-        let response = self.scanner.host.scan_archive(&config, header.image, output, archive).await;
-        Ok(Response::new(response.map_err(ApiError::Conflict)?))
+        let response = self
+            .scanner
+            .host
+            .scan_archive(&config, header.image, output, archive)
+            .await
+            .map_err(|error| ApiError::Conflict(error.to_string()))?;
+        Ok(Response::new(response))
     }
 }
 

@@ -7,16 +7,17 @@ use swarm_api::scanner::NOT_SET_UP;
 use swarm_api::{Cluster, ScanDatabase, ScannerConfig, time};
 use swarm_controller::changes::affects;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Transaction, View};
+use swarm_raft_store::{Change, View};
 use swarm_rpc::UpdateScanDatabaseResponse;
 
-use super::{ClusterScanner, stored_config};
+use super::{ClusterScanner, ScannerError, stored_config};
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Delay after a failed update.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-type Download = Result<Option<ScanDatabase>, String>;
+/// The outcome of an update: the new database, or `None` if there is no newer one.
+type Download = Result<Option<ScanDatabase>, ScannerError>;
 
 impl ClusterScanner {
     /// Downloads and activates a newer database, and records the outcome in the configuration.
@@ -32,45 +33,67 @@ impl ClusterScanner {
                     .into(),
             ));
         }
+
         let download = self.download(&config).await;
         let now = self.clock.now_nanos();
-        let commit = |tx: &mut Transaction| -> Result<Option<ScanDatabase>, ApiError> {
-            let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
-            let stored = cluster.scanner.as_mut().filter(|c| c.database_url == config.database_url);
-            let changed =
-                || ApiError::Conflict("the scanner setup changed during the update".into());
-            let stored = stored.ok_or_else(changed)?;
-            record(stored, &download, now);
-            let database = stored.database.clone();
-            tx.update(cluster)?;
-            Ok(database)
-        };
-        let database = store.transact(now, commit).await?;
-        let is_updated = download.map_err(ApiError::Conflict)?.is_some();
+
+        let database = store
+            .transact(now, |tx| {
+                let mut cluster = tx.view().cluster().ok_or_else(ApiError::initializing)?.clone();
+                let stored = cluster
+                    .scanner
+                    .as_mut()
+                    .filter(|stored| stored.database_url == config.database_url);
+                let Some(stored) = stored else {
+                    return Err(ApiError::Conflict(
+                        "the scanner setup changed during the update".into(),
+                    ));
+                };
+
+                record(stored, &download, now);
+                let database = stored.database.clone();
+                tx.update(cluster)?;
+                Ok(database)
+            })
+            .await?;
+
+        let is_updated = download.map_err(|error| ApiError::Conflict(error.to_string()))?.is_some();
         Ok(UpdateScanDatabaseResponse { database, is_updated })
     }
 
     async fn download(&self, config: &ScannerConfig) -> Download {
         // The archive is missing after a restore, or if the previous leader failed before it was copied.
         let stored = self.host.list_files().await?;
-        let is_stored = |database: &&ScanDatabase| stored.iter().any(|d| d == database.digest());
-        let current = config.database.as_ref().filter(is_stored);
-        let download = self.host.download_database(&config.database_url, current);
-        let Some(file) = download.await? else { return Ok(None) };
-        self.host.install_database(config.grype.as_ref().ok_or(NOT_SET_UP)?, &file).await.map(Some)
+        let current = config
+            .database
+            .as_ref()
+            .filter(|database| stored.iter().any(|digest| digest == database.digest()));
+
+        let Some(file) = self.host.download_database(&config.database_url, current).await? else {
+            return Ok(None);
+        };
+        let grype = config.grype.as_ref().ok_or(NOT_SET_UP)?;
+        Ok(Some(self.host.install_database(grype, &file).await?))
     }
 }
 
 /// Stores the outcome of an update. A download never replaces a newer database, which may have been imported concurrently.
 fn record(config: &mut ScannerConfig, download: &Download, now: i64) {
     config.update_checked_at = Some(time::from_nanos(now));
-    config.update_error = download.as_ref().err().cloned().unwrap_or_default();
-    let built_at = |database: &ScanDatabase| database.built_at.as_ref().map(time::to_nanos);
+    config.update_error = match download {
+        Ok(_) => String::new(),
+        Err(error) => error.to_string(),
+    };
+
     if let Ok(Some(database)) = download
         && built_at(database) > config.database.as_ref().and_then(built_at)
     {
         config.database = Some(database.clone());
     }
+}
+
+fn built_at(database: &ScanDatabase) -> Option<i64> {
+    database.built_at.as_ref().map(time::to_nanos)
 }
 
 /// Returns the time until the next update.
@@ -105,6 +128,7 @@ impl Controller for ClusterScanner {
             // An update on request may fail in the meantime, and is then retried earlier.
             return Ok(Next::after(remaining.min(RETRY_DELAY)));
         }
+
         match self.update_database().await {
             Ok(response) if response.is_updated => {
                 tracing::info!("updated the vulnerability database")

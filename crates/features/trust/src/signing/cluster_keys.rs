@@ -41,6 +41,7 @@ impl ClusterKeys {
                 return Self::from_cluster(cluster);
             }
         }
+
         let session = session.borrow();
         let delivered = session.message.as_ref().and_then(|message| message.trust_policy.clone());
         let NodeTrustPolicy { policy, registry_hosts, .. } = delivered.unwrap_or_default();
@@ -63,8 +64,8 @@ impl ClusterKeys {
     /// Returns a private key in PEM format.
     pub fn private_key(&self, key: &TrustKey) -> Result<&str, Status> {
         let pem = self.private_keys.as_ref().and_then(|keys| keys.get(&key.fingerprint));
-        let missing = || Status::internal(format!("the private key of {} is missing", key.name));
-        pem.map(String::as_str).ok_or_else(missing)
+        pem.map(String::as_str)
+            .ok_or_else(|| Status::internal(format!("the private key of {} is missing", key.name)))
     }
 }
 
@@ -75,9 +76,9 @@ async fn catch_up(manager: &Manager) {
     let Ok(response) = ControlClient::new(manager.routes()).get_cluster(request).await else {
         return;
     };
-    let version = |cluster: Option<&Cluster>| cluster.map(Cluster::trust_policy_version);
-    let latest = version(response.get_ref().cluster.as_ref());
-    while version(manager.store().view().cluster()) < latest {
+
+    let latest = response.get_ref().cluster.as_ref().map(Cluster::trust_policy_version);
+    while manager.store().view().cluster().map(Cluster::trust_policy_version) < latest {
         sleep(CATCH_UP_INTERVAL).await;
     }
 }

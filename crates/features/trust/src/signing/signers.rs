@@ -6,7 +6,7 @@ use swarm_api::signing::{MAX_KEYS, MAX_TRUSTED_ROOT_SIZE, find_key};
 use swarm_api::trust::Evaluator;
 use swarm_api::{ImageEvidence, KeylessIdentity, TrustKey, TrustPolicy};
 use swarm_rpc::{VerifyImageRequest, VerifyImageResponse};
-use swarm_signature::{PublicKey, SignatureError, validate_trusted_root};
+use swarm_signature::{PublicKey, validate_trusted_root};
 use tonic::Status;
 
 /// Keys and identities, one of which must have signed an image.
@@ -22,34 +22,44 @@ pub struct AcceptedSigners {
 impl AcceptedSigners {
     /// Returns the signers that `request` selects.
     pub fn select(request: &VerifyImageRequest, cluster: Evaluator<'_>) -> Result<Self, Status> {
-        let (policy, mut identities) = (cluster.policy, request.identities.clone());
+        let policy = cluster.policy;
+        let mut identities = request.identities.clone();
         if request.keys.len() + request.public_keys.len() + identities.len() > MAX_KEYS {
             let message = format!("at most {MAX_KEYS} keys and identities are allowed");
             return Err(Status::invalid_argument(message));
         }
+
         if request.trusted_root.len() > MAX_TRUSTED_ROOT_SIZE {
             let message = format!("the trusted root exceeds {MAX_TRUSTED_ROOT_SIZE} bytes");
             return Err(Status::invalid_argument(message));
         }
+
+        // Without a selection, accept all keys of the cluster and the identities of the image's
+        // rule.
         let mut keys = selected_keys(request, policy)?;
         if keys.is_empty() && identities.is_empty() {
             keys.clone_from(&policy.keys);
-            let rule = cluster.rule_for(&request.reference);
-            identities.extend(rule.into_iter().flat_map(|rule| rule.identities.clone()));
+            if let Some(rule) = cluster.rule_for(&request.reference) {
+                identities.clone_from(&rule.identities);
+            }
         }
+
         if keys.is_empty() && identities.is_empty() {
             return Err(Status::invalid_argument(
                 "the cluster has no keys: specify --key FILE, or --identity and --issuer",
             ));
         }
-        let is_other = |key: &&TrustKey| keys.iter().all(|k| k.fingerprint != key.fingerprint);
-        let other_keys = policy.keys.iter().filter(is_other).cloned().collect();
-        let root = &request.trusted_root;
-        if !root.is_empty() {
-            let invalid = |error: SignatureError| Status::invalid_argument(error_message(&error));
-            validate_trusted_root(root).map_err(invalid)?;
-        }
-        let trusted_root = if root.is_empty() { &policy.trusted_root } else { root }.clone();
+
+        let mut other_keys = policy.keys.clone();
+        other_keys.retain(|other| !keys.iter().any(|key| key.fingerprint == other.fingerprint));
+
+        let trusted_root = if request.trusted_root.is_empty() {
+            policy.trusted_root.clone()
+        } else {
+            validate_trusted_root(&request.trusted_root)
+                .map_err(|error| Status::invalid_argument(error_message(&error)))?;
+            request.trusted_root.clone()
+        };
         Ok(Self { keys, identities, other_keys, trusted_root })
     }
 
@@ -65,12 +75,14 @@ impl AcceptedSigners {
         for signer in evidence.signers.into_iter().filter_map(|signer| signer.signer) {
             match signer {
                 Signer::KeyFingerprint(fingerprint) => {
-                    let signed = |key: &&TrustKey| key.fingerprint == fingerprint;
-                    response.keys.extend(self.keys.iter().find(signed).cloned());
-                    let other = self.other_keys.iter().find(signed);
-                    response
-                        .problems
-                        .extend(other.map(|key| format!("signed by key {}", key.name)));
+                    if let Some(key) = self.keys.iter().find(|key| key.fingerprint == fingerprint) {
+                        response.keys.push(key.clone());
+                    }
+                    if let Some(key) =
+                        self.other_keys.iter().find(|key| key.fingerprint == fingerprint)
+                    {
+                        response.problems.push(format!("signed by key {}", key.name));
+                    }
                 }
                 Signer::Identity(found) if self.identities.iter().any(|i| i.matches(&found)) => {
                     response.identities.push(found);
@@ -80,6 +92,7 @@ impl AcceptedSigners {
                 }
             }
         }
+
         response.problems.extend(evidence.problems);
         response
     }
@@ -89,17 +102,25 @@ fn selected_keys(
     request: &VerifyImageRequest,
     policy: &TrustPolicy,
 ) -> Result<Vec<TrustKey>, Status> {
-    let stored = request.keys.iter().map(|name| {
-        find_key(&policy.keys, name).cloned().map_err(|error| Status::not_found(error.to_string()))
-    });
-    let files = request.public_keys.iter().map(|(name, pem)| {
+    let mut keys = Vec::new();
+    for name in &request.keys {
+        let key =
+            find_key(&policy.keys, name).map_err(|error| Status::not_found(error.to_string()))?;
+        keys.push(key.clone());
+    }
+
+    for (name, pem) in &request.public_keys {
         let key = PublicKey::from_pem(pem).map_err(|error| {
             Status::invalid_argument(format!("{name:.256}: {}", error_message(&error)))
         })?;
-        let (public_key_pem, fingerprint) = (key.to_pem(), key.fingerprint());
-        Ok(TrustKey { name: name.clone(), public_key_pem, fingerprint, ..TrustKey::default() })
-    });
-    stored.chain(files).collect()
+        keys.push(TrustKey {
+            name: name.clone(),
+            public_key_pem: key.to_pem(),
+            fingerprint: key.fingerprint(),
+            ..TrustKey::default()
+        });
+    }
+    Ok(keys)
 }
 
 #[cfg(test)]

@@ -5,23 +5,23 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 
 use super::*;
-use crate::{KeyCodec, KeyMaterial, keys};
+use crate::{KeyCodec, KeyCodecError, KeyMaterial, keys};
 
 /// Treats the text of a file as its fingerprint. Files that start with `public` have no private key.
 struct FakeCodec;
 
 impl KeyCodec for FakeCodec {
-    fn validate_trusted_root(&self, _json: &[u8]) -> Result<(), String> {
+    fn validate_trusted_root(&self, _json: &[u8]) -> Result<(), KeyCodecError> {
         Ok(())
     }
 
-    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+    fn generate(&self) -> BoxFuture<'_, Result<KeyMaterial, KeyCodecError>> {
         Box::pin(async move {
             self.decode(KeyFile { pem: id::random_id(), password: String::new() }).await
         })
     }
 
-    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, String>> {
+    fn decode(&self, file: KeyFile) -> BoxFuture<'_, Result<KeyMaterial, KeyCodecError>> {
         Box::pin(async move {
             let private_key_pem = (!file.pem.starts_with("public")).then(|| "hidden".to_owned());
             Ok(KeyMaterial { public_key_pem: "pem".into(), fingerprint: file.pem, private_key_pem })

@@ -14,7 +14,7 @@ use super::*;
 
 pub struct Offline;
 
-type Outcome<T> = Result<T, String>;
+type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 fn fail<T>() -> Outcome<T> {
     Err("this manager is offline".into())
@@ -140,6 +140,6 @@ impl WebhookSender for Offline {
         _: &'a NotificationTarget,
         _: &'a Notification,
     ) -> BoxFuture<'a, Result<(), SendError>> {
-        Box::pin(async move { fail().map_err(SendError::Unavailable) })
+        Box::pin(async move { fail().map_err(|error| SendError::Unavailable(error.to_string())) })
     }
 }

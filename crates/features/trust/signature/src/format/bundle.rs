@@ -83,9 +83,10 @@ pub(crate) fn encode(
 ) -> serde_json::Result<Vec<u8>> {
     let signature = DsseSignature::new(signature.into(), KeyId::new(""));
     let envelope = DsseEnvelope::new(STATEMENT_MEDIA_TYPE, statement(subject)?.into(), signature);
+
     let key = VerificationMaterialContent::PublicKey(PublicKeyIdentifier::new(key.hint()));
-    let (material, content) =
-        (VerificationMaterial::new(key), SignatureContent::DsseEnvelope(envelope));
+    let material = VerificationMaterial::new(key);
+    let content = SignatureContent::DsseEnvelope(envelope);
     serde_json::to_vec(&Bundle::new(MediaType::Bundle0_3, material, content))
 }
 
@@ -114,11 +115,13 @@ pub(super) fn parse(content: &[u8]) -> Result<Claim, Rejection> {
     if envelope.payload_type != STATEMENT_MEDIA_TYPE {
         return Err(Rejection::malformed("bundle contains no in-toto statement"));
     }
+
     let statement: Statement =
         serde_json::from_slice(envelope.payload.as_bytes()).map_err(Rejection::malformed)?;
     if statement.predicate_type != PREDICATE_TYPE {
         return Err(Rejection::Attestation(statement.predicate_type));
     }
+
     Ok(Claim {
         message: envelope.pae(),
         signature: envelope.signature.sig.as_bytes().to_vec(),

@@ -123,9 +123,11 @@ pub(super) fn parse(layer: &SignatureLayer) -> Result<Claim, Rejection> {
     if kind != PAYLOAD_TYPE {
         return Err(Rejection::Malformed(format!("unknown payload type {kind}")));
     }
+
     let signature = annotation(layer, SIGNATURE_ANNOTATION)
         .ok_or_else(|| Rejection::malformed("signature annotation is missing"))?;
     let signature = SignatureBytes::from_base64(signature.trim()).map_err(Rejection::malformed)?;
+
     let certificate = annotation(layer, CERTIFICATE_ANNOTATION);
     Ok(Claim {
         message: layer.content.to_vec(),
@@ -149,6 +151,7 @@ fn to_bundle(
     let certificate = CertificateContent::new(certificate);
     let mut material =
         VerificationMaterial::new(VerificationMaterialContent::Certificate(certificate));
+
     if let Some(promise) = annotation(layer, LOG_ANNOTATION) {
         material.tlog_entries.push(log_entry(promise)?);
     }
@@ -156,6 +159,7 @@ fn to_bundle(
         let Timestamp { token } = serde_json::from_str(timestamp).map_err(Rejection::malformed)?;
         material.timestamp_verification_data.rfc3161_timestamps.push(Rfc3161Timestamp::new(token));
     }
+
     // Version 0.1 requires the promise of a log, and later versions require a proof of inclusion instead.
     let version =
         if material.tlog_entries.is_empty() { MediaType::Bundle0_3 } else { MediaType::Bundle0_1 };
@@ -171,6 +175,7 @@ fn log_entry(annotation: &str) -> Result<TransparencyLogEntry, Rejection> {
     let index = LogIndex::new(payload.log_index).map_err(Rejection::malformed)?;
     let log_id = Sha256Hash::from_hex(&payload.log_id).map_err(Rejection::malformed)?;
     let log_id = LogId::new(LogKeyId::from_bytes(log_id.as_slice()));
+
     let time =
         jiff::Timestamp::from_second(payload.integrated_time).map_err(Rejection::malformed)?;
     Ok(TransparencyLogEntry::new(index, log_id, KindVersion::HashedRekordV001, payload.body)

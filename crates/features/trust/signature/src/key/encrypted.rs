@@ -48,12 +48,15 @@ pub(super) fn decrypt(content: &[u8], password: &[u8]) -> Result<Zeroizing<Vec<u
     if kdf.name != "scrypt" || cipher.name != "nacl/secretbox" {
         return Err(InvalidEncryption("expected scrypt and nacl/secretbox"));
     }
+
     let nonce = <[u8; 24]>::try_from(cipher.nonce.as_bytes())
         .map_err(|_| InvalidEncryption("nonce must have 24 bytes"))?;
     let params = kdf.params.validate().ok_or(InvalidEncryption("unsupported scrypt parameters"))?;
+
     let mut key = Zeroizing::new([0; 32]);
     scrypt::scrypt(password, kdf.salt.as_bytes(), &params, key.as_mut_slice())
         .map_err(|_| KeyError::Failed)?;
+
     let secretbox =
         XSalsa20Poly1305::new_from_slice(key.as_slice()).map_err(|_| KeyError::Failed)?;
     let plaintext = secretbox.decrypt(&nonce.into(), ciphertext.as_bytes());

@@ -50,12 +50,20 @@ impl SigningKey {
 
     /// Parses an unencrypted key in DER format: PKCS #8, or else SEC 1 or PKCS #1.
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, KeyError> {
-        let ecdsa = |algorithm| EcdsaKeyPair::from_private_key_der(algorithm, der).ok();
-        let ed25519 = || Ed25519KeyPair::from_pkcs8_maybe_unchecked(der).ok().map(Pair::Ed25519);
-        let rsa = || RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der)).ok();
-        let pair = ECDSA_ALGORITHMS.into_iter().find_map(ecdsa).map(Pair::Ecdsa);
-        let pair = pair.or_else(ed25519).or_else(|| rsa().map(Pair::Rsa));
-        Self::new(pair.ok_or(KeyError::UnsupportedAlgorithm)?)
+        for algorithm in ECDSA_ALGORITHMS {
+            if let Ok(pair) = EcdsaKeyPair::from_private_key_der(algorithm, der) {
+                return Self::new(Pair::Ecdsa(pair));
+            }
+        }
+
+        if let Ok(pair) = Ed25519KeyPair::from_pkcs8_maybe_unchecked(der) {
+            return Self::new(Pair::Ed25519(pair));
+        }
+
+        let pair = RsaKeyPair::from_pkcs8(der)
+            .or_else(|_| RsaKeyPair::from_der(der))
+            .map_err(|_| KeyError::UnsupportedAlgorithm)?;
+        Self::new(Pair::Rsa(pair))
     }
 
     fn new(pair: Pair) -> Result<Self, KeyError> {

@@ -35,6 +35,7 @@ impl PublicKey {
         let key = VerificationKey::from_spki(&der).map_err(|_| KeyError::UnsupportedAlgorithm)?;
         validate_raw_public_key(key.scheme(), key.as_bytes())
             .map_err(|_| KeyError::UnsupportedAlgorithm)?;
+
         let schemes: &[Scheme] = match key.scheme().key_algorithm() {
             KeyAlgorithm::EcdsaP256 => &[Scheme::EcdsaP256Sha256],
             KeyAlgorithm::EcdsaP384 => &[Scheme::EcdsaP384Sha256, Scheme::EcdsaP384Sha384],
@@ -67,11 +68,17 @@ impl PublicKey {
     /// Returns whether `signature` is this key's signature of `message`.
     pub(crate) fn verifies(&self, message: &[u8], signature: &[u8]) -> bool {
         let signature = SignatureBytes::from_bytes(signature);
-        let is_valid = |scheme| verify_signature(&self.der, message, &signature, scheme).is_ok();
+        for &scheme in self.schemes {
+            if verify_signature(&self.der, message, &signature, scheme).is_ok() {
+                return true;
+            }
+        }
+
         // cosign 2 uses SHA-256 with every curve, but the Sigstore library has no such scheme for P-521.
+        if !self.schemes.contains(&SigningScheme::EcdsaP521Sha512) {
+            return false;
+        }
         let p521 = UnparsedPublicKey::new(&ECDSA_P521_SHA256_ASN1, self.der.as_bytes());
-        self.schemes.iter().copied().any(is_valid)
-            || (self.schemes.contains(&SigningScheme::EcdsaP521Sha512)
-                && p521.verify(message, signature.as_bytes()).is_ok())
+        p521.verify(message, signature.as_bytes()).is_ok()
     }
 }

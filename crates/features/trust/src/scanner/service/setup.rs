@@ -24,17 +24,20 @@ pub(super) async fn apply(
     host: &dyn ScannerHost,
     request: SetupScannerRequest,
 ) -> Result<ScannerConfig, ApiError> {
-    let SetupScannerRequest { syft, grype, database, database_url } = request;
-    database_url.as_deref().map_or(Ok(()), validate_url)?;
-    let view = context.view().await?;
-    let current = stored_config(&view).cloned();
-    drop(view);
-    let or_default = |source: Option<ScannerToolSource>, image: &str| {
-        let default = ScannerToolSource { source: Some(Source::Image(image.into())), auth: None };
-        source.or(current.is_none().then_some(default))
-    };
-    let syft = prepare_tool(host, SYFT, or_default(syft, DEFAULT_SYFT_IMAGE)).await?;
-    let grype = prepare_tool(host, GRYPE, or_default(grype, DEFAULT_GRYPE_IMAGE)).await?;
+    let SetupScannerRequest { mut syft, mut grype, database, database_url } = request;
+    if let Some(url) = &database_url {
+        validate_url(url)?;
+    }
+
+    // The first setup uses the default images. A later one keeps the scanners that it omits.
+    let current = stored_config(&context.view().await?).cloned();
+    if current.is_none() {
+        syft.get_or_insert_with(|| image_source(DEFAULT_SYFT_IMAGE));
+        grype.get_or_insert_with(|| image_source(DEFAULT_GRYPE_IMAGE));
+    }
+    let syft = prepare_tool(host, SYFT, syft).await?;
+    let grype = prepare_tool(host, GRYPE, grype).await?;
+
     let checked_grype = grype.as_ref().or(current.as_ref().and_then(|c| c.grype.as_ref()));
     let database = match database.as_ref().zip(checked_grype) {
         Some((file, grype)) => {
@@ -43,34 +46,43 @@ pub(super) async fn apply(
         }
         None => None,
     };
+
     let change = ScannerConfig { syft, grype, database, ..Default::default() };
-    let commit = context.write(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let config = merge(cluster.scanner.take(), change.clone(), database_url.clone())?;
-        cluster.scanner = Some(config.clone());
-        tx.update(cluster)?;
-        Ok(config)
-    });
-    commit.await
+    context
+        .write(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let config = merge(cluster.scanner.take(), change.clone(), database_url.clone())?;
+            cluster.scanner = Some(config.clone());
+            tx.update(cluster)?;
+            Ok(config)
+        })
+        .await
+}
+
+fn image_source(image: &str) -> ScannerToolSource {
+    ScannerToolSource { source: Some(Source::Image(image.into())), auth: None }
 }
 
 /// Removes the configuration. The managers then delete the files.
 pub(super) async fn remove(context: &ControlContext) -> Result<(), ApiError> {
-    let commit = context.write_idempotent(|tx| {
-        let mut cluster = stored_cluster(tx.view())?.clone();
-        let mut rules = cluster.trust_policy.iter().flat_map(|policy| &policy.rules);
-        if let Some(rule) = rules.find(|rule| rule.max_severity.is_some()) {
-            let prefix = &rule.prefix;
-            return Err(ApiError::Conflict(format!(
-                "the trust rule for {prefix} requires scans: change or remove it first"
-            )));
-        }
-        let not_set_up = || ApiError::NotFound("the image scanners are not set up".into());
-        cluster.scanner.take().ok_or_else(not_set_up)?;
-        tx.update(cluster)?;
-        Ok(())
-    });
-    commit.await.map(drop)
+    context
+        .write_idempotent(|tx| {
+            let mut cluster = stored_cluster(tx.view())?.clone();
+            let mut rules = cluster.trust_policy.iter().flat_map(|policy| &policy.rules);
+            if let Some(rule) = rules.find(|rule| rule.max_severity.is_some()) {
+                let prefix = &rule.prefix;
+                return Err(ApiError::Conflict(format!(
+                    "the trust rule for {prefix} requires scans: change or remove it first"
+                )));
+            }
+
+            if cluster.scanner.take().is_none() {
+                return Err(ApiError::NotFound("the image scanners are not set up".into()));
+            }
+            Ok(tx.update(cluster)?)
+        })
+        .await?;
+    Ok(())
 }
 
 /// Stores and runs the scanner `name`, unless `source` is unset.
@@ -96,7 +108,11 @@ async fn prepare_tool(
         }
         None => return Err(ApiError::Invalid(format!("{name} requires an image or a program"))),
     };
-    let version = host.tool_version(name, &tool).await.map_err(ApiError::Invalid)?;
+
+    let version = host
+        .tool_version(name, &tool)
+        .await
+        .map_err(|error| ApiError::Invalid(error.to_string()))?;
     Ok(Some(ScannerTool { version, ..tool }))
 }
 
@@ -106,16 +122,20 @@ fn merge(
     change: ScannerConfig,
     database_url: Option<String>,
 ) -> Result<ScannerConfig, ApiError> {
-    let default =
-        || ScannerConfig { database_url: DEFAULT_DATABASE_URL.into(), ..Default::default() };
-    let mut config = stored.unwrap_or_else(default);
+    let mut config = stored.unwrap_or_else(|| ScannerConfig {
+        database_url: DEFAULT_DATABASE_URL.into(),
+        ..Default::default()
+    });
     config.syft = change.syft.or(config.syft);
     config.grype = change.grype.or(config.grype);
     config.database = change.database.or(config.database);
+
     if let Some(url) = database_url.filter(|url| *url != config.database_url) {
-        (config.database_url, config.update_checked_at) = (url, None);
+        config.database_url = url;
+        config.update_checked_at = None;
         config.update_error.clear();
     }
+
     // The configuration may have been removed while the scanners were being checked.
     if config.syft.is_none() || config.grype.is_none() {
         return Err(ApiError::Conflict(NOT_SET_UP.into()));
@@ -125,18 +145,19 @@ fn merge(
 
 /// Accepts an empty URL, which disables updates. Every client can read the URL, so it must not have credentials.
 fn validate_url(url: &str) -> Result<(), ApiError> {
-    let is_valid = |uri: Uri| {
-        matches!(uri.scheme_str(), Some("http" | "https"))
-            && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
-            && uri.query().is_none()
-    };
-    if url.is_empty() || (url.len() <= MAX_URL_LEN && url.parse().is_ok_and(is_valid)) {
+    if url.is_empty() || (url.len() <= MAX_URL_LEN && url.parse().is_ok_and(is_plain_http_url)) {
         return Ok(());
     }
     Err(ApiError::Invalid(
         "invalid database URL: expected an http:// or https:// URL without credentials or a query"
             .into(),
     ))
+}
+
+fn is_plain_http_url(uri: Uri) -> bool {
+    matches!(uri.scheme_str(), Some("http" | "https"))
+        && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
+        && uri.query().is_none()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::*;
 use crate::admission::{Admission, ImageVerifier, Review, ScanVerdicts};
+use crate::vulnerability::InventoryError;
 
 /// Images are identified by the digit that makes up their digest. Tags that are not listed point to `a`.
 #[derive(Default)]
@@ -63,9 +64,16 @@ impl ImageVerifier for FakeRegistry {
 }
 
 impl ScanVerdicts for FakeRegistry {
-    fn verdict<'a>(&'a self, _: &'a ImageQuery) -> BoxFuture<'a, Result<ScanVerdict, String>> {
+    fn verdict<'a>(
+        &'a self,
+        _: &'a ImageQuery,
+    ) -> BoxFuture<'a, Result<ScanVerdict, InventoryError>> {
         Box::pin(async move {
-            let severity = self.0.lock().severity.ok_or("there is no database")?;
+            let severity = self
+                .0
+                .lock()
+                .severity
+                .ok_or_else(|| InventoryError::Scanner("there is no database".into()))?;
             let (highest_severity, vulnerability_id) = (Some(severity.into()), "CVE-1".into());
             Ok(ScanVerdict { highest_severity, vulnerability_id, ..ScanVerdict::default() })
         })
