@@ -17,10 +17,12 @@ pub fn check_spec(
 ) -> Result<(), ApiError> {
     check_rights(client, stack, spec)?;
     for name in spec.secret_names() {
-        let missing = || ApiError::NotFound(format!("secret {name} not found"));
-        let secret = view.by_name::<Secret>(name).ok_or_else(missing)?;
+        let Some(secret) = view.by_name::<Secret>(name) else {
+            return Err(ApiError::NotFound(format!("secret {name} not found")));
+        };
         // The credentials are sent to a server that the client selects.
         check_readable(client, secret)?;
+
         let owner = stack_name(secret);
         if stack::is_system(secret.labels()) || !(owner.is_empty() || owner == stack) {
             return Err(ApiError::Denied(format!(
@@ -39,13 +41,18 @@ pub fn check_rights(
     spec: &FollowSpec,
 ) -> Result<(), ApiError> {
     let Some(client) = restricted_client(client) else { return Ok(()) };
-    let grant = spec.grants().next().map(|kind| format!("the grant {}", kind.as_str()));
-    let pattern = spec.images.iter().find(|pattern| !client.images.contains(pattern));
-    match grant.or_else(|| pattern.map(|pattern| format!("the images {pattern}"))) {
-        None => Ok(()),
-        Some(right) => Err(ApiError::Denied(format!(
-            "following stack {stack} with {right} requires an admin, and client {} is an operator",
-            client.name
-        ))),
-    }
+
+    let right = if let Some(kind) = spec.grants().next() {
+        format!("the grant {}", kind.as_str())
+    } else if let Some(pattern) =
+        spec.images.iter().find(|pattern| !client.images.contains(pattern))
+    {
+        format!("the images {pattern}")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::Denied(format!(
+        "following stack {stack} with {right} requires an admin, and client {} is an operator",
+        client.name
+    )))
 }

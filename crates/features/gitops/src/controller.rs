@@ -39,8 +39,9 @@ impl Controller for SyncController {
             return Jobs::none();
         }
 
-        let job = |stack: &Stack| Some((stack.id.clone(), Trigger::read(view, stack)?));
-        view.all::<Stack>().filter_map(job).collect()
+        view.all::<Stack>()
+            .filter_map(|stack| Some((stack.id.clone(), Trigger::read(view, stack)?)))
+            .collect()
     }
 
     fn signal(&self) -> Signal {

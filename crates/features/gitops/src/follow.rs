@@ -14,30 +14,37 @@ use crate::authorize;
 /// Maximum number of followed stacks. The leader polls all of them.
 const MAX_FOLLOWED: usize = 500;
 
+/// Makes a stack follow a repository, or replaces its follow spec. The stack need not exist yet.
 pub async fn follow(
     context: &ControlContext,
     request: FollowStackRequest,
 ) -> Result<FollowResponse, ApiError> {
-    let (name, mut spec) = (request.stack.as_str(), request.spec.unwrap_or_default());
+    let name = request.stack.as_str();
     operator::check_stack(context.client.as_ref(), name)?;
     name::validate_service(name).map_err(|error| ApiError::Invalid(format!("stack: {error}")))?;
+
+    let mut spec = request.spec.unwrap_or_default();
     let transport = spec.validate().map_err(|error| ApiError::Invalid(error.to_string()))?;
     spec.interval = Some(time::to_proto(spec.poll_interval()));
+
     let mut response = change(context, name, |tx| {
         authorize::check_spec(context.client.as_ref(), tx.view(), name, &spec)?;
         let stored = tx.view().by_name::<Stack>(name).cloned();
         let is_new = stored.is_none();
         let mut stack = stored.unwrap_or_else(|| revision::new_stack(context.nth_new_id(0), name));
+
         let followed = tx.view().all::<Stack>().filter(|stack| stack.follow.is_some());
         if followed.count() >= MAX_FOLLOWED && stack.follow.is_none() {
             return Err(ApiError::Conflict(format!(
                 "the swarm already follows {MAX_FOLLOWED} stacks: unfollow one first"
             )));
         }
+
         let follow = stack.follow.get_or_insert_default();
         follow.spec = Some(spec.clone());
         // An operator would otherwise obtain a signature for any content.
         follow.sign_builds = operator::restricted_client(context.client.as_ref()).is_none();
+
         if is_new {
             tx.create(stack)?;
         } else {
@@ -46,6 +53,7 @@ pub async fn follow(
         advance(context, tx, name, Transition::Restart)
     })
     .await?;
+
     if transport == Scheme::Http {
         let warning = "HTTP is not encrypted: anyone on the network path can read the credentials \
                        and change what is deployed";
@@ -55,6 +63,7 @@ pub async fn follow(
     Ok(response)
 }
 
+/// Warns an operator if the cluster signs builds automatically, which excludes this stack's builds.
 fn unsigned_builds_warning(context: &ControlContext) -> Option<String> {
     operator::restricted_client(context.client.as_ref())?;
     let view = context.store.view();
@@ -62,23 +71,29 @@ fn unsigned_builds_warning(context: &ControlContext) -> Option<String> {
     Some("images built from this repository are not signed unless an admin follows it".into())
 }
 
+/// Stops following. The deployed objects and their revisions remain.
 pub async fn unfollow(
     context: &ControlContext,
     request: UnfollowStackRequest,
 ) -> Result<UnfollowStackResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), &request.stack)?;
-    let committed = context.write_idempotent(|tx| {
-        let stack = Stack { follow: None, ..find(tx.view(), &request.stack)?.0.clone() };
-        if stack.revisions.is_empty() {
-            tx.remove::<Stack>(&stack.id)?;
-        } else {
-            tx.update(stack)?;
-        }
-        Ok(())
-    });
-    committed.await.map(|_| UnfollowStackResponse {})
+
+    context
+        .write_idempotent(|tx| {
+            let (stored, _) = find(tx.view(), &request.stack)?;
+            let stack = Stack { follow: None, ..stored.clone() };
+            if stack.revisions.is_empty() {
+                tx.remove::<Stack>(&stack.id)?;
+            } else {
+                tx.update(stack)?;
+            }
+            Ok(())
+        })
+        .await?;
+    Ok(UnfollowStackResponse {})
 }
 
+/// Requests a sync. A user's request deploys even an unchanged commit; a webhook's only polls.
 pub async fn sync(
     context: &ControlContext,
     request: SyncStackRequest,
@@ -86,8 +101,10 @@ pub async fn sync(
     let name = request.stack.as_str();
     let is_webhook = is_controller(context.client.as_ref(), name);
     let transition = if is_webhook { Transition::Poll } else { Transition::Redeploy };
+
     change(context, name, |tx| {
-        if find(tx.view(), name)?.1.state() == SyncState::Suspended {
+        let (_, follow) = find(tx.view(), name)?;
+        if follow.state() == SyncState::Suspended {
             return Err(ApiError::Conflict(format!(
                 "stack {name} is suspended: run 'swarmctl stack resume {name}'"
             )));
@@ -101,7 +118,8 @@ pub async fn suspend(
     context: &ControlContext,
     request: SuspendStackRequest,
 ) -> Result<FollowResponse, ApiError> {
-    let (name, reason) = (request.stack.as_str(), format!("requested by {}", context.user));
+    let name = request.stack.as_str();
+    let reason = format!("requested by {}", context.user);
     change(context, name, |tx| advance(context, tx, name, Transition::Suspend(&reason))).await
 }
 
@@ -112,24 +130,30 @@ pub async fn resume(
     let name = request.stack.as_str();
     change(context, name, |tx| {
         // An admin may have suspended a repository that is no longer trusted with its grants.
-        let spec = find(tx.view(), name)?.1.spec.clone().unwrap_or_default();
+        let (_, follow) = find(tx.view(), name)?;
+        let spec = follow.spec.clone().unwrap_or_default();
         authorize::check_rights(context.client.as_ref(), name, &spec)?;
         advance(context, tx, name, Transition::Restart)
     })
     .await
 }
 
+/// Records the outcome of a sync, which only the stack's controller may report.
 pub async fn report(
     context: &ControlContext,
     request: ReportStackSyncRequest,
 ) -> Result<ReportStackSyncResponse, ApiError> {
-    let (name, attempt) = (request.stack.as_str(), request.attempt.clone().unwrap_or_default());
+    let name = request.stack.as_str();
+    let attempt = request.attempt.clone().unwrap_or_default();
     let transition = Transition::Reported(&attempt, request.outcome(), &request.error);
-    let committed = context.write_idempotent(|tx| {
-        check_attempt(context, tx.view(), name, &attempt)?;
-        advance(context, tx, name, transition)
-    });
-    committed.await.map(|_| ReportStackSyncResponse {})
+
+    context
+        .write_idempotent(|tx| {
+            check_attempt(context, tx.view(), name, &attempt)?;
+            advance(context, tx, name, transition)
+        })
+        .await?;
+    Ok(ReportStackSyncResponse {})
 }
 
 /// Commits `write` and returns the resulting state.
@@ -140,6 +164,8 @@ async fn change(
 ) -> Result<FollowResponse, ApiError> {
     operator::check_stack(context.client.as_ref(), name)?;
     context.write_idempotent(write).await?;
-    let follow = Some(find(&context.store.view(), name)?.1.clone());
-    Ok(FollowResponse { follow, warnings: Vec::new() })
+
+    let view = context.store.view();
+    let (_, follow) = find(&view, name)?;
+    Ok(FollowResponse { follow: Some(follow.clone()), warnings: Vec::new() })
 }

@@ -15,9 +15,11 @@ pub enum Step {
 
 /// Returns the step for `commit`. Commits are compared for equality only, so a force push is like any other push.
 pub fn next_step(follow: &StackFollow, commit: &str) -> Step {
-    let Some(status) = follow.status.as_ref().filter(|_| !follow.redeploy) else {
+    if follow.redeploy {
         return Step::Deploy;
-    };
+    }
+    let Some(status) = &follow.status else { return Step::Deploy };
+
     let expected = if status.failure.as_ref().is_some_and(|failure| failure.commit == commit) {
         SyncState::Failed
     } else if status.applied_commit == commit {
@@ -25,6 +27,7 @@ pub fn next_step(follow: &StackFollow, commit: &str) -> Step {
     } else {
         return Step::Deploy;
     };
+
     if status.state() == expected && !has_open_request(follow) {
         Step::Nothing
     } else {

@@ -67,20 +67,21 @@ impl Check<View> for FollowedStacks {
 
 /// Reports each stored error in every state, so that a change of state does not notify it again.
 fn check_errors(stack: &Stack, status: &FollowStatus, report: &mut Report) {
-    let current_in = |state, kind| if status.state() == state { kind } else { EARLIER_SYNC_FAILED };
+    let state = status.state();
     let retry = format!("'swarmctl stack sync {}' retries immediately", stack.name());
     let redacted = format!("sync failed: {REDACTED}");
 
     if let Some(failure) = &status.failure {
-        let kind = current_in(SyncState::Failed, COMMIT_FAILED);
+        let kind = if state == SyncState::Failed { COMMIT_FAILED } else { EARLIER_SYNC_FAILED };
         let cause = format!("commit {} failed: {}", short_commit(&failure.commit), failure.message);
         report
             .add(&kind, Object::of(stack), cause, format!("push a corrected commit; {retry}"))
             .occurrence(&failure.commit)
             .redacted(&redacted);
     }
+
     if let Some(outage) = &status.outage {
-        let kind = current_in(SyncState::Retrying, SYNC_FAILED);
+        let kind = if state == SyncState::Retrying { SYNC_FAILED } else { EARLIER_SYNC_FAILED };
         let cause = format!("sync failed: {}", outage.message);
         let remedy = format!("check the server, the ref and the credentials; {retry}");
         report.add(&kind, Object::of(stack), cause, remedy).redacted(redacted);

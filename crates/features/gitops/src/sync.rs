@@ -28,39 +28,36 @@ const MAX_BUILDS: usize = 2;
 const BUILD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Reason that a sync did not apply its commit.
+#[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// The commit is at fault, and would fail again.
-    Rejected(String),
-    /// The server or the cluster is at fault.
-    Temporary(String),
+    /// The repository could not be read, or its files could not be loaded.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Deploy(#[from] DeployError),
+    #[error("the builds did not finish within {}", swarm_api::duration::format(BUILD_TIMEOUT))]
+    BuildTimeout,
+    /// A call that reads or records the status of the stack failed.
+    #[error(transparent)]
+    Status(CallError),
 }
 
 impl Failure {
-    fn new(is_transient: bool, error: &impl ToString) -> Self {
-        let message = error.to_string();
-        if is_transient { Self::Temporary(message) } else { Self::Rejected(message) }
-    }
-
-    fn into_message(self) -> String {
-        let (Self::Rejected(message) | Self::Temporary(message)) = self;
-        message
-    }
-}
-
-impl From<SourceError> for Failure {
-    fn from(error: SourceError) -> Self {
-        Self::new(error.is_transient(), &error)
-    }
-}
-
-impl From<DeployError> for Failure {
-    fn from(error: DeployError) -> Self {
-        // A full disk or a failed helper process on the leader is not the commit's fault.
-        let is_leader_fault = matches!(&error, DeployError::Call(CallError::Rejected(status))
-            if matches!(status.code(), Code::ResourceExhausted | Code::Internal));
-        let is_unverifiable = matches!(&error, DeployError::Call(CallError::Rejected(status))
-            if lacks_evidence(status));
-        Self::new(error.is_transient() || is_leader_fault || is_unverifiable, &error)
+    /// Returns whether the server or the cluster is at fault. Otherwise the commit is, and would
+    /// fail again.
+    fn is_temporary(&self) -> bool {
+        match self {
+            Self::Source(error) => error.is_transient(),
+            Self::Deploy(error @ DeployError::Call(CallError::Rejected(status))) => {
+                // A full disk or a failed helper process on the leader is not the commit's fault.
+                let is_leader_fault =
+                    matches!(status.code(), Code::ResourceExhausted | Code::Internal);
+                error.is_transient() || is_leader_fault || lacks_evidence(status)
+            }
+            Self::Deploy(error) => error.is_transient(),
+            Self::BuildTimeout => false,
+            Self::Status(_) => true,
+        }
     }
 }
 
@@ -100,35 +97,34 @@ impl Syncer {
     }
 
     /// Syncs the stack. Fails if the outcome cannot be recorded.
-    pub(crate) async fn sync(&self, target: &Target) -> Result<Outcome, String> {
-        let (client, follow) = ((self.clients)(target.identity.clone()), &target.follow);
+    pub(crate) async fn sync(&self, target: &Target) -> Result<Outcome, CallError> {
+        let follow = &target.follow;
+        let client = (self.clients)(target.identity.clone());
         let attempt = SyncAttempt {
             sync_id: follow.sync_id.clone(),
             requests: follow.requests,
             ..SyncAttempt::default()
         };
         let mut run = Run { syncer: self, target, client, attempt };
-        match run.execute().await {
-            Ok(()) => Ok(Outcome::Completed),
-            // If the managers rejected the commit because the sync was superseded, they also reject the report.
-            Err(Failure::Rejected(error)) if !run.attempt.commit.is_empty() => {
-                run.report(SyncOutcome::Rejected, &error).await.map_err(Failure::into_message)?;
-                let commit = &run.attempt.commit;
-                tracing::warn!(stack = target.name, commit, error, "rejected commit");
-                Ok(Outcome::Completed)
-            }
-            Err(Failure::Rejected(error) | Failure::Temporary(error)) => {
-                if plan::should_report_outage(follow, &run.attempt.commit)
-                    || plan::has_new_cause(follow, &error)
-                {
-                    tracing::warn!(stack = target.name, error, "failed to sync stack; retrying");
-                    run.report(SyncOutcome::Interrupted, &error)
-                        .await
-                        .map_err(Failure::into_message)?;
-                }
-                Ok(Outcome::Interrupted)
-            }
+
+        let Err(failure) = run.execute().await else { return Ok(Outcome::Completed) };
+        let error = failure.to_string();
+        let commit = &run.attempt.commit;
+
+        // If the ref could not be resolved, there is no commit to reject.
+        if !failure.is_temporary() && !commit.is_empty() {
+            // If the managers rejected the commit because the sync was superseded, they also reject
+            // the report.
+            run.report(SyncOutcome::Rejected, &error).await?;
+            tracing::warn!(stack = target.name, commit, error, "rejected commit");
+            return Ok(Outcome::Completed);
         }
+
+        if plan::should_report_outage(follow, commit) || plan::has_new_cause(follow, &error) {
+            tracing::warn!(stack = target.name, error, "failed to sync stack; retrying");
+            run.report(SyncOutcome::Interrupted, &error).await?;
+        }
+        Ok(Outcome::Interrupted)
     }
 }
 
@@ -143,17 +139,19 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn execute(&mut self) -> Result<(), Failure> {
-        let (repository, follow) = (self.repository()?, &self.target.follow);
+        let follow = &self.target.follow;
+        let repository = self.repository()?;
         self.attempt.commit = self.syncer.helper.resolve(&repository).await?;
+
         let step = plan::next_step(follow, &self.attempt.commit);
         if step == Step::Deploy || self.needs_repair().await? {
             // The retries of one outage do not change the status.
             if plan::should_report_outage(follow, &self.attempt.commit) {
-                self.report(SyncOutcome::Started, "").await?;
+                self.report(SyncOutcome::Started, "").await.map_err(Failure::Status)?;
             }
             self.deploy(&repository).await?;
         } else if step == Step::Confirm {
-            self.report(SyncOutcome::Unchanged, "").await?;
+            self.report(SyncOutcome::Unchanged, "").await.map_err(Failure::Status)?;
         }
         Ok(())
     }
@@ -177,20 +175,23 @@ impl Run<'_> {
         if !spec.repair_drift || has_failed {
             return Ok(false);
         }
-        let temporary = |error: CallError| Failure::Temporary(error.to_string());
+
         let request = GetStackRequest { stack: name.clone(), revision: 0 };
-        if !call!(self.client, get_stack, request).map_err(temporary)?.drifted {
+        if !call!(self.client, get_stack, request).map_err(Failure::Status)?.drifted {
             return Ok(false);
         }
+
         // A repair would repeat the update that was rolled back, at every poll.
         let applied_at = status.applied_at.as_ref().map_or(0, to_nanos);
-        let services = list_services(&self.client, name).await.map_err(temporary)?;
+        let services = list_services(&self.client, name).await.map_err(Failure::Status)?;
         Ok(!services.iter().any(|service| is_rolled_back_since(service, applied_at)))
     }
 
     async fn deploy(&self, repository: &Repository) -> Result<(), Failure> {
-        let (Target { name, spec, .. }, commit) = (self.target, &self.attempt.commit);
+        let Target { name, spec, .. } = self.target;
+        let commit = &self.attempt.commit;
         let Syncer { helper, admin, builds: build_slots, .. } = self.syncer;
+
         let options = LoadOptions {
             stack: name.clone(),
             files: spec.paths.clone(),
@@ -198,30 +199,35 @@ impl Run<'_> {
             variables: spec.env.clone(),
         };
         let (mut stack, checkout) = helper.load(repository, commit, &options).await?;
+
         if !spec.grants.is_empty() {
             // An operator can forge the label that skips a build, and would get the grants for an image of its choice.
             for build in &mut stack.builds {
                 build.input_digest = None;
             }
         }
+
         let mut pipeline = Pipeline::new(&self.client);
         let mut _build_slot = None;
         if !stack.builds.is_empty() {
             _build_slot = Some(build_slots.acquire().await);
             let restriction = BuildRestriction::for_stack(admin, name, &spec.images).await?;
-            let (services, contexts) = (&stack.builds[..], &checkout);
             let sign = self.target.follow.sign_builds;
-            let restriction = Some(BuildRestriction { is_trusted: sign, ..restriction });
-            pipeline.builds =
-                Some(StackBuilds { client: admin, services, contexts, restriction, sign });
+            pipeline.builds = Some(StackBuilds {
+                client: admin,
+                services: &stack.builds,
+                contexts: &checkout,
+                restriction: Some(BuildRestriction { is_trusted: sign, ..restriction }),
+                sign,
+            });
         }
+
         let request =
             ApplyStackRequest { spec: Some(stack.spec), prune: spec.prune, ..Default::default() };
-        let mut prepared =
-            timeout(BUILD_TIMEOUT, pipeline.prepare(request)).await.map_err(|_| {
-                let limit = swarm_api::duration::format(BUILD_TIMEOUT);
-                Failure::Rejected(format!("the builds did not finish within {limit}"))
-            })??;
+        let mut prepared = timeout(BUILD_TIMEOUT, pipeline.prepare(request))
+            .await
+            .map_err(|_| Failure::BuildTimeout)??;
+
         let warnings = [stack.warnings, prepared.all_warnings()].concat();
         prepared.request.sync = Some(SyncAttempt { warnings, ..self.attempt.clone() });
         let revision = StackChange::Deploy(prepared.request).commit(&self.client).await?.revision;
@@ -229,15 +235,15 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn report(&self, outcome: SyncOutcome, error: &str) -> Result<(), Failure> {
+    async fn report(&self, outcome: SyncOutcome, error: &str) -> Result<(), CallError> {
         let request = ReportStackSyncRequest {
             stack: self.target.name.clone(),
             attempt: Some(self.attempt.clone()),
             outcome: outcome.into(),
             error: error.to_owned(),
         };
-        let result = call!(self.client, report_stack_sync, request);
-        result.map(drop).map_err(|error| Failure::Temporary(error.to_string()))
+        call!(self.client, report_stack_sync, request)?;
+        Ok(())
     }
 }
 

@@ -60,5 +60,5 @@ pub fn active_follow(stack: &Stack) -> Option<&StackFollow> {
 
 fn credentials<'v>(view: &'v View, follow: &StackFollow) -> Option<&'v Secret> {
     let name = &follow.spec.as_ref()?.credentials_secret;
-    view.by_name::<Secret>(name).filter(|_| !name.is_empty())
+    if name.is_empty() { None } else { view.by_name::<Secret>(name) }
 }

@@ -66,8 +66,12 @@ struct Receiver {
 impl Webhooks {
     /// Creates the endpoint.
     pub fn new(view: ViewSource, clients: ClientFactory) -> Self {
-        let (failures, requests) = Default::default();
-        Self(Arc::new(Inner { view, clients, failures, requests }))
+        Self(Arc::new(Inner {
+            view,
+            clients,
+            failures: Mutex::default(),
+            requests: Mutex::default(),
+        }))
     }
 
     /// Returns the routes for a connection. `source` is the address that failed requests count against.
@@ -81,6 +85,7 @@ impl Webhooks {
         let Some(send_at) = self.0.requests.lock().schedule(&stack, Instant::now()) else {
             return ACCEPTED;
         };
+
         let client = (self.0.clients)(identity);
         // Later requests rely on this one, so it must outlive its connection.
         let request = tokio::spawn(async move {
@@ -103,16 +108,9 @@ async fn receive(
     if webhooks.0.failures.lock().is_blocked(source, Instant::now().into_std()) {
         return (StatusCode::TOO_MANY_REQUESTS, "too many invalid requests\n");
     }
+
     let receiver = (webhooks.0.view)().await.and_then(|view| find_receiver(&view, &stack));
-    // A request for an unknown stack takes the same steps, so that its duration reveals nothing.
-    let mut verifier = Verifier::new(receiver.as_ref().map_or(&[][..], |r| &r.secret[..]));
-    let timed_out = Err((StatusCode::REQUEST_TIMEOUT, "timed out reading the payload\n"));
-    let read = timeout(BODY_TIMEOUT, hash_body(body, &mut verifier)).await.unwrap_or(timed_out);
-    let verified = read.and_then(|()| {
-        let is_valid = verifier.verify(&headers);
-        receiver.filter(|_| is_valid).ok_or(UNAUTHORIZED)
-    });
-    match verified {
+    match authenticate(receiver, &headers, body).await {
         Ok(Receiver { is_suspended: true, .. }) => (StatusCode::CONFLICT, "stack is suspended\n"),
         Ok(receiver) => webhooks.request_poll(stack, receiver.identity).await,
         Err(reply) => {
@@ -122,19 +120,47 @@ async fn receive(
     }
 }
 
+/// Reads the payload, and returns `receiver` if the request proves knowledge of its secret.
+async fn authenticate(
+    receiver: Option<Receiver>,
+    headers: &HeaderMap,
+    body: Body,
+) -> Result<Receiver, Reply> {
+    // A request for an unknown stack takes the same steps, so that its duration reveals nothing.
+    let secret = receiver.as_ref().map_or(&[][..], |receiver| &receiver.secret[..]);
+    let mut verifier = Verifier::new(secret);
+    timeout(BODY_TIMEOUT, hash_body(body, &mut verifier))
+        .await
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "timed out reading the payload\n"))??;
+
+    if !verifier.verify(headers) {
+        return Err(UNAUTHORIZED);
+    }
+    receiver.ok_or(UNAUTHORIZED)
+}
+
 fn find_receiver(view: &View, name: &str) -> Option<Receiver> {
     let stack = view.by_name::<Stack>(name)?;
     let secret_name = &stack.follow.as_ref()?.spec.as_ref()?.webhook_secret;
-    let secret = view.by_name::<Secret>(secret_name).filter(|_| !secret_name.is_empty())?;
+    if secret_name.is_empty() {
+        return None;
+    }
+    let secret = view.by_name::<Secret>(secret_name)?;
+
     // A secret that was created with `echo` ends with a newline, which the Git server's copy does not have.
     let secret = secret.spec.as_ref()?.data.trim_ascii().to_vec();
+    if secret.is_empty() {
+        return None;
+    }
+
     let is_suspended = active_follow(stack).is_none();
-    let receiver = Receiver { identity: stack.controller()?, secret, is_suspended };
-    Some(receiver).filter(|receiver| !receiver.secret.is_empty())
+    Some(Receiver { identity: stack.controller()?, secret, is_suspended })
 }
 
 async fn hash_body(body: Body, verifier: &mut Verifier) -> Result<(), Reply> {
-    let (mut chunks, mut size) = (body.into_data_stream(), 0);
+    let mut chunks = body.into_data_stream();
+    let mut size = 0;
+
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|_| (StatusCode::BAD_REQUEST, "incomplete payload\n"))?;
         size += chunk.len();

@@ -15,40 +15,58 @@ const MAX_ACCOUNT_BYTES: usize = 32 << 10;
 const MAX_RETRIED: usize = 100;
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(25);
 
+/// Registers an account and stores it. If the cluster already has an account on that server, it is
+/// updated instead, unless the request binds an external account.
 pub(crate) async fn enable(
     context: &ControlContext,
     request: EnableAcmeRequest,
 ) -> Result<EnableAcmeResponse, ApiError> {
     let (mut account, external) = validate(request)?;
+
     let view = context.view().await?;
     let cluster = stored_cluster(&view)?;
-    let existing = cluster.acme_account().filter(|a| a.directory_url == account.directory_url);
+    let existing =
+        cluster.acme_account().filter(|existing| existing.directory_url == account.directory_url);
     let keys = cluster.keys.as_ref().and_then(|keys| keys.certificates.as_ref());
+
     let register = async {
-        match existing.zip(keys).filter(|_| external.is_none()) {
-            Some((existing, keys)) => {
-                account.url.clone_from(&existing.url);
-                Client::update(&account, &keys.account_key).await
-            }
-            None => Client::register(&account, external.as_ref()).await,
+        if external.is_none()
+            && let Some(existing) = existing
+            && let Some(keys) = keys
+        {
+            account.url.clone_from(&existing.url);
+            Client::update(&account, &keys.account_key).await
+        } else {
+            Client::register(&account, external.as_ref()).await
         }
     };
-    let failed = |reason: String| ApiError::Conflict(format!("failed to enable ACME: {reason}"));
-    let registered = tokio::time::timeout(REGISTRATION_TIMEOUT, register).await;
-    let registered = registered.map_err(|_| failed("the server did not respond in time".into()))?;
-    let Registration { account, key } = registered.map_err(|error| failed(error.message))?;
+    let Registration { account, key } =
+        match tokio::time::timeout(REGISTRATION_TIMEOUT, register).await {
+            Ok(Ok(registration)) => registration,
+            Ok(Err(error)) => return Err(enable_failed(&error.message)),
+            Err(_) => return Err(enable_failed("the server did not respond in time")),
+        };
+    // The server has added its own URLs to the settings.
     check_size(&account)?;
+
     let commit = context.write_idempotent(|tx| {
         update_settings(tx, None, |settings, keys| {
-            (settings.account, keys.account_key) = (Some(account.clone()), key.clone());
+            settings.account = Some(account.clone());
+            keys.account_key.clone_from(&key);
             Ok(())
         })
     });
     commit.await?;
+
     let view = context.store.view();
     Ok(EnableAcmeResponse { account: stored_cluster(&view)?.acme_account().cloned() })
 }
 
+fn enable_failed(reason: &str) -> ApiError {
+    ApiError::Conflict(format!("failed to enable ACME: {reason}"))
+}
+
+/// Removes the account and its key from the cluster, without contacting the server.
 pub(crate) async fn disable(
     context: &ControlContext,
     _: DisableAcmeRequest,
@@ -56,8 +74,10 @@ pub(crate) async fn disable(
     let commit = context.write_idempotent(|tx| {
         update_settings(tx, None, |settings, keys| {
             keys.account_key.clear();
-            let account = settings.account.take();
-            account.map(drop).ok_or_else(|| ApiError::NotFound("ACME is not enabled".into()))
+            match settings.account.take() {
+                Some(_) => Ok(()),
+                None => Err(ApiError::NotFound("ACME is not enabled".into())),
+            }
         })
     });
     commit.await.map(|_| DisableAcmeResponse {})
@@ -72,58 +92,87 @@ pub(crate) fn update_settings(
     change: impl FnOnce(&mut CertificateSettings, &mut CertificateKeys) -> Result<(), ApiError>,
 ) -> Result<(), ApiError> {
     let mut cluster = stored_cluster(tx.view())?.clone();
-    let server = |cluster: &Cluster| cluster.acme_account().map(|a| a.directory_url.clone());
-    let previous_server = server(&cluster);
+    let previous_server = acme_server(&cluster);
     let keys = cluster.keys.get_or_insert_default().certificates.get_or_insert_default();
     change(cluster.certificates.get_or_insert_default(), keys)?;
-    let has_other_server = server(&cluster) != previous_server;
+    let has_other_server = acme_server(&cluster) != previous_server;
     tx.update(cluster)?;
-    let is_retried = |failure: &CertificateFailure| match failure.problem() {
-        CertificateProblem::RateLimited => has_other_server,
-        problem => problem != CertificateProblem::Secret,
-    };
-    let is_affected = |c: &&Certificate| domain.is_none_or(|domain| is_in_domain(c.host(), domain));
-    let affected = tx.view().all::<Certificate>().filter(is_affected);
-    let failed = affected.filter(|c| c.failure.as_ref().is_some_and(is_retried));
-    for certificate in failed.take(MAX_RETRIED).cloned().collect::<Vec<_>>() {
+
+    let mut retried = Vec::new();
+    for certificate in tx.view().all::<Certificate>() {
+        let Some(failure) = &certificate.failure else { continue };
+        let is_affected = domain.is_none_or(|domain| is_in_domain(certificate.host(), domain));
+        let may_be_corrected = match failure.problem() {
+            CertificateProblem::RateLimited => has_other_server,
+            CertificateProblem::Secret => false,
+            _ => true,
+        };
+        if is_affected && may_be_corrected {
+            retried.push(certificate.clone());
+            if retried.len() == MAX_RETRIED {
+                break;
+            }
+        }
+    }
+
+    for certificate in retried {
         tx.update(Certificate { failure: None, ..certificate })?;
     }
     Ok(())
 }
 
+fn acme_server(cluster: &Cluster) -> Option<String> {
+    cluster.acme_account().map(|account| account.directory_url.clone())
+}
+
 fn validate(
     request: EnableAcmeRequest,
 ) -> Result<(AcmeAccount, Option<ExternalAccount>), ApiError> {
-    let invalid = |message: &str| ApiError::Invalid(message.into());
     let account = request.account.unwrap_or_default();
     check_size(&account)?;
-    let AcmeAccount { directory_url: url, email, ca_pem, .. } = &account;
-    let authority = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
-    let is_email = email.split_once('@').is_some_and(|(a, b)| !a.is_empty() && !b.is_empty())
-        && !email.contains(|c: char| c.is_whitespace() || c == ',');
-    let challenge = AcmeChallenge::try_from(account.challenge);
+
     if !request.accept_terms {
         return Err(invalid("the terms of service of the ACME server must be accepted"));
-    } else if authority.is_none_or(|authority| authority.is_empty() || authority.contains('@')) {
+    }
+    if !is_https_url_without_credentials(&account.directory_url) {
         return Err(invalid(
             "invalid ACME directory: expected an https:// URL without credentials",
         ));
-    } else if !email.is_empty() && !is_email {
+    }
+    if !account.email.is_empty() && !is_single_email_address(&account.email) {
         return Err(invalid("invalid email address: expected one address, such as a@example.com"));
-    } else if !swarm_api::log_export::is_optional_ca_bundle(ca_pem) {
+    }
+    if !swarm_api::log_export::is_optional_ca_bundle(&account.ca_pem) {
         return Err(invalid("the ACME CA bundle must have PEM certificates and no private key"));
-    } else if !matches!(challenge, Ok(AcmeChallenge::Http | AcmeChallenge::TlsAlpn)) {
+    }
+    let challenge = AcmeChallenge::try_from(account.challenge);
+    if !matches!(challenge, Ok(AcmeChallenge::Http | AcmeChallenge::TlsAlpn)) {
         return Err(invalid("the challenge must be http-01 or tls-alpn-01"));
     }
-    let external = match (request.eab_id.as_str(), request.eab_key.as_str()) {
-        ("", "") => None,
-        ("", _) | (_, "") => return Err(invalid("an external account requires an ID and a key")),
-        (id, key) => Some(
-            ExternalAccount::new(id, key)
-                .ok_or_else(|| invalid("the external account key must be encoded in base64url"))?,
-        ),
-    };
-    Ok((account, external))
+
+    match (request.eab_id.as_str(), request.eab_key.as_str()) {
+        ("", "") => Ok((account, None)),
+        ("", _) | (_, "") => Err(invalid("an external account requires an ID and a key")),
+        (id, key) => match ExternalAccount::new(id, key) {
+            Some(external) => Ok((account, Some(external))),
+            None => Err(invalid("the external account key must be encoded in base64url")),
+        },
+    }
+}
+
+fn invalid(message: &str) -> ApiError {
+    ApiError::Invalid(message.into())
+}
+
+fn is_https_url_without_credentials(url: &str) -> bool {
+    let authority = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
+    authority.is_some_and(|authority| !authority.is_empty() && !authority.contains('@'))
+}
+
+fn is_single_email_address(email: &str) -> bool {
+    let Some((user, domain)) = email.split_once('@') else { return false };
+    let has_separator = email.contains(|c: char| c.is_whitespace() || c == ',');
+    !user.is_empty() && !domain.is_empty() && !has_separator
 }
 
 fn check_size(account: &AcmeAccount) -> Result<(), ApiError> {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::{CanaryStatus, CanaryVerdict, Service, Task, TaskState};
+use swarm_api::{CanaryStatus, CanaryVerdict, Service, TaskState};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_dispatcher::traffic::{StepId, TrafficRecords};
@@ -36,21 +36,32 @@ pub(crate) struct CanaryStatuses(Arc<Mutex<HashMap<String, (StepId, CanaryStatus
 impl CanaryStatuses {
     /// Returns the status of the service's release, or `None` if it has none.
     pub(crate) fn get(&self, view: &View, service: &Service) -> Option<CanaryStatus> {
-        let (state, config) = (service.canary.as_ref()?, service.canary_config()?);
+        let state = service.canary.as_ref()?;
+        let config = service.canary_config()?;
+
+        // Until the next evaluation, the latest comparison may be that of the previous step.
         let latest = self.0.lock().get(&service.id).cloned();
-        let latest = latest.filter(|(step, _)| Some(*step) == StepId::of(service));
-        let measured = latest.map(|(_, status)| status).unwrap_or_default();
-        let is_running = |t: &&Task| t.canary && t.should_run() && t.state() == TaskState::Running;
-        let paused = service.is_update_paused();
-        let reason = match paused {
-            true => "paused until the release is promoted or rolled back".to_owned(),
-            false => measured.reason,
+        let measured = match latest {
+            Some((step, status)) if Some(step) == StepId::of(service) => status,
+            _ => CanaryStatus::default(),
         };
+
+        let running_tasks = view
+            .tasks_by_service(&service.id)
+            .filter(|task| task.canary && task.should_run() && task.state() == TaskState::Running)
+            .count();
+        let paused = service.is_update_paused();
+        let reason = if paused {
+            "paused until the release is promoted or rolled back".to_owned()
+        } else {
+            measured.reason
+        };
+
         Some(CanaryStatus {
             step: state.step + 1,
             step_count: config.steps.len() as u32,
             percent: state.percent,
-            running_tasks: view.tasks_by_service(&service.id).filter(is_running).count() as u64,
+            running_tasks: running_tasks as u64,
             desired_tasks: config.step_tasks(state.step, service.replicas().unwrap_or(0)),
             paused,
             reason,
@@ -102,12 +113,14 @@ impl Controller for CanaryAnalyzer {
 
     async fn run(&self, id: &str, (): ()) -> Result<Next, JobError> {
         let view = self.store.view();
+        // A paused release waits for a user, but is still measured, and can still fail.
         if let Some(service) = view.get::<Service>(id)
             && let Some((step, verdict, reason)) = self.measure(service)
             && (verdict == CanaryVerdict::Fail || !service.is_update_paused())
         {
             self.store_verdict(id, step, verdict, &reason).await?;
         }
+
         Ok(Next::after(EVALUATION_INTERVAL))
     }
 }
@@ -125,8 +138,10 @@ impl CanaryAnalyzer {
 
     /// Compares the versions and publishes the status. Returns the verdict and its reason if the step has ended.
     fn measure(&self, service: &Service) -> Option<(StepId, CanaryVerdict, String)> {
-        let (state, config) = (service.canary.as_ref()?, service.canary_config()?);
-        let (step, now) = (StepId::of(service)?, Instant::now());
+        let state = service.canary.as_ref()?;
+        let config = service.canary_config()?;
+        let step = StepId::of(service)?;
+        let now = Instant::now();
 
         let fresh = Measurement { step, started_at: now, full_share_at: None, is_repeated: false };
         let mut measurements = self.measurements.lock();
@@ -136,8 +151,11 @@ impl CanaryAnalyzer {
         }
 
         let has_full_share = state.percent >= config.step_percent(state.step);
-        measurement.full_share_at = measurement.full_share_at.or(has_full_share.then_some(now));
+        if has_full_share && measurement.full_share_at.is_none() {
+            measurement.full_share_at = Some(now);
+        }
         let elapsed = now - measurement.full_share_at.unwrap_or(measurement.started_at);
+
         let comparison = analysis::compare(config, &self.traffic.canary_counts(&service.id, step));
         let progress = Progress { elapsed, has_full_share, is_repeated: measurement.is_repeated };
         let decision = step::decide(config, &comparison, progress);
@@ -145,8 +163,9 @@ impl CanaryAnalyzer {
             *measurement = Measurement { is_repeated: true, ..fresh };
             self.traffic.reset_canary_counts(&service.id);
         }
-        let [stable, canary] =
-            [&comparison.total.stable, &comparison.total.canary].map(analysis::summary);
+
+        let stable = analysis::summary(&comparison.total.stable);
+        let canary = analysis::summary(&comparison.total.canary);
         let status = CanaryStatus {
             stable: Some(stable),
             canary: Some(canary),
@@ -156,8 +175,15 @@ impl CanaryAnalyzer {
             ..CanaryStatus::default()
         };
         self.statuses.0.lock().insert(service.id.clone(), (step, status));
-        let (verdict, stable, canary) = (decision.verdict?, stable.describe(), canary.describe());
-        Some((step, verdict, format!("{} (new: {canary}; stable: {stable})", decision.cause)))
+
+        let verdict = decision.verdict?;
+        let reason = format!(
+            "{} (new: {}; stable: {})",
+            decision.cause,
+            canary.describe(),
+            stable.describe()
+        );
+        Some((step, verdict, reason))
     }
 
     /// Stores the verdict unless the release has moved on.
@@ -175,6 +201,7 @@ impl CanaryAnalyzer {
             else {
                 return Ok(());
             };
+
             state.set_verdict(verdict);
             reason.clone_into(&mut state.reason);
             tx.update(service)

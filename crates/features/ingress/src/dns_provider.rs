@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swarm_access::error::ApiError;
+use swarm_acme::AcmeError;
 use swarm_acme::dns::Rfc2136;
 use swarm_api::dns_provider::Kind;
 use swarm_api::object::Stored;
@@ -14,7 +15,7 @@ use swarm_rpc::{
     RemoveDnsProviderRequest, RemoveDnsProviderResponse, SetDnsProviderRequest,
     SetDnsProviderResponse,
 };
-use swarm_spec::route::canonical_host;
+use swarm_spec::route::{RouteError, canonical_host};
 
 use crate::acme_account::update_settings;
 
@@ -25,16 +26,52 @@ const MAX_PROVIDER_BYTES: usize = 4 << 10;
 const MAX_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3600);
 const DNS_PORT: u16 = 53;
 
+/// Reason why the settings of a provider are invalid.
+#[derive(Debug, thiserror::Error)]
+enum InvalidProvider {
+    #[error("the DNS provider exceeds {MAX_PROVIDER_BYTES} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Host(#[from] RouteError),
+    #[error("invalid domain {0:?}: expected a DNS name such as example.com")]
+    Domain(String),
+    #[error("a DNS provider has at most {MAX_RESOLVERS} resolvers")]
+    TooManyResolvers,
+    #[error("invalid name server {0:?}: expected HOST[:PORT]")]
+    NameServer(String),
+    #[error("the propagation timeout must be positive and at most 1h")]
+    PropagationTimeout,
+    #[error("unknown TSIG algorithm")]
+    TsigAlgorithm,
+    #[error(transparent)]
+    TsigKey(AcmeError),
+    #[error("the Cloudflare API token must be one word of ASCII characters")]
+    CloudflareToken,
+    #[error("a hook receives secrets only from its service")]
+    HookSecret,
+    #[error("the DNS provider must be rfc2136, cloudflare or hook")]
+    MissingKind,
+}
+
+impl From<InvalidProvider> for ApiError {
+    fn from(error: InvalidProvider) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+/// Adds the provider of a domain, or replaces the existing one.
 pub(crate) async fn set(
     context: &ControlContext,
     request: SetDnsProviderRequest,
 ) -> Result<SetDnsProviderResponse, ApiError> {
-    let provider = canonical(&request).map_err(ApiError::Invalid)?;
+    let provider = canonical(&request)?;
+
     let commit = context.write_idempotent(|tx| {
         let mut provider = provider.clone();
         if let Some(Kind::Hook(hook)) = &mut provider.kind {
             hook.service = tx.view().resolve::<Service>(&hook.service)?.name().to_owned();
         }
+
         let domain = provider.domain.clone();
         update_settings(tx, Some(&domain), |settings, keys| {
             let providers = &mut settings.dns_providers;
@@ -43,6 +80,7 @@ pub(crate) async fn set(
                 let message = format!("cannot add a DNS provider: the limit is {MAX_PROVIDERS}");
                 return Err(ApiError::Conflict(message));
             }
+
             keys.dns_credentials.insert(provider.domain.clone(), request.secret.clone());
             providers.push(provider);
             providers.sort_by(|a, b| a.domain.cmp(&b.domain));
@@ -56,77 +94,92 @@ pub(crate) async fn remove(
     context: &ControlContext,
     request: RemoveDnsProviderRequest,
 ) -> Result<RemoveDnsProviderResponse, ApiError> {
-    let domain = canonical_domain(&request.domain).map_err(ApiError::Invalid)?;
+    let domain = canonical_domain(&request.domain)?;
+
     let commit = context.write_idempotent(|tx| {
         update_settings(tx, Some(&domain), |settings, keys| {
             settings.dns_providers.retain(|provider| provider.domain != domain);
-            let not_found = || ApiError::NotFound(format!("DNS provider {domain} not found"));
-            keys.dns_credentials.remove(&domain).map(drop).ok_or_else(not_found)
+            match keys.dns_credentials.remove(&domain) {
+                Some(_) => Ok(()),
+                None => Err(ApiError::NotFound(format!("DNS provider {domain} not found"))),
+            }
         })
     });
     commit.await.map(|_| RemoveDnsProviderResponse {})
 }
 
 /// Validates the request and returns the provider in the form in which it is stored.
-fn canonical(request: &SetDnsProviderRequest) -> Result<DnsProvider, String> {
+fn canonical(request: &SetDnsProviderRequest) -> Result<DnsProvider, InvalidProvider> {
     if prost::Message::encoded_len(request) > MAX_PROVIDER_BYTES {
-        return Err(format!("the DNS provider exceeds {MAX_PROVIDER_BYTES} bytes"));
+        return Err(InvalidProvider::TooLarge);
     }
-    let (mut provider, secret) = (request.provider.clone().unwrap_or_default(), &request.secret);
+
+    let mut provider = request.provider.clone().unwrap_or_default();
     provider.domain = canonical_domain(&provider.domain)?;
     if !provider.alias.is_empty() {
         provider.alias = canonical_domain(&provider.alias)?;
     }
+
     if provider.resolvers.len() > MAX_RESOLVERS {
-        return Err(format!("a DNS provider has at most {MAX_RESOLVERS} resolvers"));
+        return Err(InvalidProvider::TooManyResolvers);
     }
     for resolver in &mut provider.resolvers {
         *resolver = canonical_server(resolver)?;
     }
+
     let timeout = provider.propagation_timeout.as_ref().map(to_std);
     if timeout.is_some_and(|timeout| timeout.is_zero() || timeout > MAX_PROPAGATION_TIMEOUT) {
-        return Err("the propagation timeout must be positive and at most 1h".into());
+        return Err(InvalidProvider::PropagationTimeout);
     }
+
+    let secret = &request.secret;
     match &mut provider.kind {
         Some(Kind::Rfc2136(settings)) => {
             settings.server = canonical_server(&settings.server)?;
             TsigAlgorithm::try_from(settings.tsig_algorithm)
-                .map_err(|_| "unknown TSIG algorithm")?;
-            Rfc2136::new(settings, secret).map_err(|error| error.message)?;
+                .map_err(|_| InvalidProvider::TsigAlgorithm)?;
+            Rfc2136::new(settings, secret).map_err(InvalidProvider::TsigKey)?;
         }
         Some(Kind::Cloudflare(_)) => {
             if secret.is_empty() || !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return Err("the Cloudflare API token must be one word of ASCII characters".into());
+                return Err(InvalidProvider::CloudflareToken);
             }
         }
         Some(Kind::Hook(_)) if secret.is_empty() => {}
-        Some(Kind::Hook(_)) => return Err("a hook receives secrets only from its service".into()),
-        None => return Err("the DNS provider must be rfc2136, cloudflare or hook".into()),
+        Some(Kind::Hook(_)) => return Err(InvalidProvider::HookSecret),
+        None => return Err(InvalidProvider::MissingKind),
     }
+
     Ok(provider)
 }
 
-fn canonical_domain(text: &str) -> Result<String, String> {
-    let domain = canonical_host(text).map_err(|error| error.to_string())?;
+fn canonical_domain(text: &str) -> Result<String, InvalidProvider> {
+    let domain = canonical_host(text)?;
     if domain.is_empty() || domain.starts_with('*') || domain.parse::<IpAddr>().is_ok() {
-        return Err(format!("invalid domain {text:?}: expected a DNS name such as example.com"));
+        return Err(InvalidProvider::Domain(text.to_owned()));
     }
     Ok(domain)
 }
 
 /// Returns a name server as `HOST:PORT`.
-fn canonical_server(text: &str) -> Result<String, String> {
-    let with_default_port = text.parse().map(|address| SocketAddr::new(address, DNS_PORT));
-    if let Ok(address) = with_default_port.or_else(|_| text.parse::<SocketAddr>()) {
+fn canonical_server(text: &str) -> Result<String, InvalidProvider> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Ok(SocketAddr::new(address, DNS_PORT).to_string());
+    }
+    if let Ok(address) = text.parse::<SocketAddr>() {
         return Ok(address.to_string());
     }
+
     let (host, port) = match text.split_once(':') {
-        Some((host, port)) => (host, port.parse::<u16>().ok().filter(|port| *port > 0)),
+        Some((host, port)) => (host, port.parse::<u16>().ok()),
         None => (text, Some(DNS_PORT)),
     };
-    let port = port.filter(|_| name::validate_container_hostname(host).is_ok());
-    let port = port.ok_or_else(|| format!("invalid name server {text:?}: expected HOST[:PORT]"))?;
-    Ok(format!("{host}:{port}"))
+    match port {
+        Some(port) if port > 0 && name::validate_container_hostname(host).is_ok() => {
+            Ok(format!("{host}:{port}"))
+        }
+        _ => Err(InvalidProvider::NameServer(text.to_owned())),
+    }
 }
 
 #[cfg(test)]

@@ -27,18 +27,21 @@ pub fn admit(
     if tx.changes::<Service>().next().is_none() && previous_settings(tx).is_none() {
         return Ok(());
     }
+
     if previous_settings(tx).is_some()
         || tx.changes::<Service>().any(swarm_route_state::is_affected_by)
     {
         translate_labels(tx)?;
         attach_services(tx)?;
     }
+
     let tx = &*tx;
     let changed: Vec<(Option<&Service>, &Service)> = tx
         .changes::<Service>()
         .filter_map(|(before, after)| Some((before, after?)))
         .filter(|(before, after)| has_new_routes(*before, after))
         .collect();
+
     check_autoscaled_services(tx, locate)?;
     check_ingress_network(tx, &changed)?;
     check_conflicts(tx, &changed, locate)?;
@@ -54,17 +57,19 @@ fn previous_settings(tx: &Transaction) -> Option<HttpSettings> {
 }
 
 fn has_new_routes(before: Option<&Service>, after: &Service) -> bool {
-    let is_same = |before: &Service| {
+    let is_unchanged = before.is_some_and(|before| {
         effective_routes(before) == effective_routes(after)
             && stack_name(before) == stack_name(after)
-    };
-    after.is_routed() && !before.is_some_and(is_same)
+    });
+    after.is_routed() && !is_unchanged
 }
 
+/// Updates the routes that services derive from their Traefik labels.
 fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
     let settings = tx.view().cluster().map(Cluster::http_settings).unwrap_or_default();
     let services: Vec<&Service> = tx.view().all().collect();
     let changes: Vec<ServiceChange<'_>> = tx.changes().collect();
+
     if let Some(traefik) = swarm_route_state::lost_restrictions(&services, &settings, &changes) {
         return Err(ApiError::Conflict(format!(
             "the middleware, TLS options or constraints in the Traefik flags of service {} protect \
@@ -72,23 +77,38 @@ fn translate_labels(tx: &mut Transaction) -> Result<(), ApiError> {
             traefik.name()
         )));
     }
+
+    // New settings can change the routes of any service.
     let changes_only = previous_settings(tx).is_none().then_some(changes.as_slice());
-    let translated = swarm_route_state::update_label_routes(&services, &settings, changes_only);
-    Ok(translated.into_iter().try_for_each(|service| tx.update(service))?)
+    for service in swarm_route_state::update_label_routes(&services, &settings, changes_only) {
+        tx.update(service)?;
+    }
+    Ok(())
 }
 
+/// Updates which services are targets of forward authentication, and replaces the tasks that must
+/// join the ingress network, or must pass their ports to the ingress or take them back.
 fn attach_services(tx: &mut Transaction) -> Result<(), ApiError> {
     let services: Vec<&Service> = tx.view().all().collect();
-    let targets = swarm_route_state::update_auth_targets(&services);
-    targets.into_iter().try_for_each(|service| tx.update(service))?;
-    let attach = |(before, after): ServiceChange<'_>| {
-        let before = before?;
-        let is_affected = |after: &&Service| after.is_proxied() || after.ports() != before.ports();
-        let mut after = after.filter(is_affected)?.clone();
-        swarm_route_state::replace_unattached_tasks(before, &mut after).then_some(after)
-    };
-    let attached: Vec<Service> = tx.changes::<Service>().filter_map(attach).collect();
-    Ok(attached.into_iter().try_for_each(|service| tx.update(service))?)
+    for target in swarm_route_state::update_auth_targets(&services) {
+        tx.update(target)?;
+    }
+
+    let mut replaced = Vec::new();
+    for change in tx.changes::<Service>() {
+        let (Some(before), Some(after)) = change else { continue };
+        if after.is_proxied() || after.ports() != before.ports() {
+            let mut after = after.clone();
+            if swarm_route_state::replace_unattached_tasks(before, &mut after) {
+                replaced.push(after);
+            }
+        }
+    }
+
+    for service in replaced {
+        tx.update(service)?;
+    }
+    Ok(())
 }
 
 /// Rejects a new or changed spec that is scaled by requests, but cannot receive any.
@@ -113,14 +133,16 @@ fn check_ingress_network(
     tx: &Transaction,
     changed: &[(Option<&Service>, &Service)],
 ) -> Result<(), ApiError> {
-    match changed.first().filter(|_| !tx.view().all::<Network>().any(Network::is_ingress)) {
-        None => Ok(()),
-        Some((_, service)) => Err(ApiError::Conflict(format!(
-            "service {} has routes, but no ingress network is present: create one with 'swarmctl \
-             network create --ingress ingress'",
-            service.name()
-        ))),
+    let Some((_, service)) = changed.first() else { return Ok(()) };
+    if tx.view().all::<Network>().any(Network::is_ingress) {
+        return Ok(());
     }
+
+    Err(ApiError::Conflict(format!(
+        "service {} has routes, but no ingress network is present: create one with 'swarmctl \
+         network create --ingress ingress'",
+        service.name()
+    )))
 }
 
 fn check_conflicts(
@@ -131,15 +153,21 @@ fn check_conflicts(
     if changed.is_empty() {
         return Ok(());
     }
+
     let index = RouteIndex::new(tx.view().all::<Service>());
-    let (mut pairs, mut messages) = (Vec::new(), Vec::new());
     let conflicts = changed.iter().filter_map(|(_, service)| index.find_conflict(service));
+
+    let mut reported_pairs = Vec::new();
+    let mut messages = Vec::new();
     for conflict in conflicts.take(MAX_REPORTED_CONFLICTS) {
-        let (id, other_id) = (&conflict.route.0.id, &conflict.other.0.id);
-        if !pairs.contains(&(other_id, id)) {
-            pairs.push((id, other_id));
+        // If both services have changed, their conflict is found twice.
+        let id = &conflict.route.0.id;
+        let other_id = &conflict.other.0.id;
+        if !reported_pairs.contains(&(other_id, id)) {
+            reported_pairs.push((id, other_id));
             messages.push(ApiError::Conflict(conflict.to_string()).at(&locate(id)).to_string());
         }
     }
+
     if messages.is_empty() { Ok(()) } else { Err(ApiError::Conflict(messages.join("\n"))) }
 }

@@ -48,19 +48,31 @@ impl<'a> Inspector<'a> {
 
     fn statuses(&self, service: &Service, now: i64, include_endpoints: bool) -> Vec<RouteStatus> {
         let routes = effective_routes(service);
-        let backends =
-            if routes.is_empty() { Vec::new() } else { http_backends(self.view, service) };
-        let listed = backends.iter().filter(|_| include_endpoints);
-        let endpoints: Vec<_> = listed.filter_map(|backend| self.endpoint(backend)).collect();
-        let status = |route: &HttpRoute| {
-            let disabled = route.disabled_reason().map(str::to_owned);
-            let problem = disabled.or_else(|| self.auth_problem(service, route));
+        if routes.is_empty() {
+            return Vec::new();
+        }
+
+        let backends = http_backends(self.view, service);
+        let mut endpoints = Vec::new();
+        if include_endpoints {
+            endpoints.extend(backends.iter().filter_map(|backend| self.endpoint(backend)));
+        }
+
+        let mut statuses = Vec::new();
+        for route in routes {
+            let problem = match route.disabled_reason() {
+                Some(reason) => Some(reason.to_owned()),
+                None => self.auth_problem(service, route),
+            };
+
             let stored = self.view.by_name::<Certificate>(certificate::name(&route.host));
             let certificate = certificate::is_required(route)
                 .then(|| stored.map(|stored| stored.status(now)).unwrap_or_default());
+
             let mut redacted = route.clone();
             redact_route(&mut redacted);
-            RouteStatus {
+
+            statuses.push(RouteStatus {
                 service_id: service.id.clone(),
                 service_name: service.name().to_owned(),
                 stack: stack_name(service).to_owned(),
@@ -71,9 +83,9 @@ impl<'a> Inspector<'a> {
                 endpoints: endpoints.clone(),
                 certificate,
                 warnings: problem.into_iter().collect(),
-            }
-        };
-        routes.iter().map(status).collect()
+            });
+        }
+        statuses
     }
 
     fn endpoint(&self, backend: &HttpBackend) -> Option<RouteEndpoint> {
@@ -112,11 +124,12 @@ fn proxy_warnings(view: &View) -> Vec<String> {
     if !has_proxy_node(view) {
         return vec![NO_PROXY.to_owned()];
     }
-    let describe = |node: &Node| {
-        let name = node.trusted_name();
-        Some(format!("the HTTP proxy of node {name} fails: {}", node.http_proxy_error()?))
-    };
-    view.all::<Node>().filter_map(describe).take(MAX_PROXY_WARNINGS).collect()
+
+    let warnings = view.all::<Node>().filter_map(|node| {
+        let error = node.http_proxy_error()?;
+        Some(format!("the HTTP proxy of node {} fails: {error}", node.trusted_name()))
+    });
+    warnings.take(MAX_PROXY_WARNINGS).collect()
 }
 
 fn label_warnings(service: &Service) -> &[String] {
@@ -146,7 +159,10 @@ fn route_warnings(service: &Service, status: &RouteStatus) -> Vec<String> {
 
 /// Returns a hint for one service whose Traefik routers are ignored because the setting is off.
 fn ignored_labels(view: &View) -> Option<String> {
-    view.cluster().filter(|cluster| !cluster.http_settings().traefik_labels)?;
+    if view.cluster()?.http_settings().traefik_labels {
+        return None;
+    }
+
     let labeled = view.all::<Service>().filter(|service| has_routers(service));
     let name = labeled.map(Service::spec_name).min()?;
     Some(format!("service {name}: {LABELS_IGNORED}"))
@@ -157,7 +173,8 @@ pub async fn list(
     context: &ControlContext,
     request: ListRoutesRequest,
 ) -> Result<ListRoutesResponse, ApiError> {
-    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let view = context.view().await?;
+    let now = context.clock.now_nanos();
     let inspector = Inspector::new(&view);
     let of_proxies = proxy_warnings(&view);
 
@@ -187,22 +204,29 @@ pub async fn list(
         response.warnings.extend(of_proxies);
     }
 
-    response
-        .routes
-        .sort_by_cached_key(|s| s.route.as_ref().map(|r| (r.host.clone(), r.path.clone())));
+    response.routes.sort_by_cached_key(|status| {
+        status.route.as_ref().map(|route| (route.host.clone(), route.path.clone()))
+    });
     response.settings = view.cluster().map(Cluster::http_settings);
     Ok(response)
 }
 
 /// Returns the warnings about the routes and Traefik labels of a service that was just written.
 pub fn warnings(view: &View, service: &Service) -> Vec<String> {
-    let (inspector, routes) = (Inspector::new(view), effective_routes(service));
-    let unresolved = routes.iter().filter_map(|route| {
-        Some(format!("route {}: {}", route.name(), inspector.auth_problem(service, route)?))
-    });
-    let unserved = if routes.is_empty() { Vec::new() } else { proxy_warnings(view) };
-    let all = label_warnings(service).iter().cloned().chain(unresolved).chain(unserved);
-    all.map(|warning| format!("service {}: {warning}", service.name())).collect()
+    let inspector = Inspector::new(view);
+    let routes = effective_routes(service);
+
+    let mut warnings = label_warnings(service).to_vec();
+    for route in routes {
+        if let Some(problem) = inspector.auth_problem(service, route) {
+            warnings.push(format!("route {}: {problem}", route.name()));
+        }
+    }
+    if !routes.is_empty() {
+        warnings.extend(proxy_warnings(view));
+    }
+
+    warnings.iter().map(|warning| format!("service {}: {warning}", service.name())).collect()
 }
 
 /// Returns the warnings about the HTTP settings that an update of the cluster has changed.

@@ -9,7 +9,7 @@ use swarm_api::{EventType, Notification, NotificationTarget, sanitize};
 use swarm_controller::changes::affects;
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
-use swarm_raft_store::{Change, Store, Transaction, View};
+use swarm_raft_store::{Change, Store, View};
 
 /// Age after which a notification is dropped when an attempt fails.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -56,23 +56,28 @@ impl Controller for Delivery {
 
     fn inputs(&self, view: &View) -> Jobs<Notification> {
         let targets = view.all::<NotificationTarget>();
-        targets.filter_map(|t| Some((t.id.clone(), t.pending.first()?.clone()))).collect()
+        targets
+            .filter_map(|target| Some((target.id.clone(), target.pending.first()?.clone())))
+            .collect()
     }
 
     async fn run(&self, id: &str, notification: Notification) -> Result<Next, JobError> {
         let target = self.store.view().get::<NotificationTarget>(id).cloned();
-        let Some(target) = target.filter(|t| t.pending.contains(&notification)) else {
+        let Some(target) = target.filter(|target| target.pending.contains(&notification)) else {
             return Ok(Next::after(Self::MIN_RETRY_DELAY));
         };
+
         let result = self.sender.send(&target, &notification).await;
+
         let now = self.clock.now_nanos();
-        let write = |tx: &mut Transaction| {
-            let stored = tx.view().get::<NotificationTarget>(id);
-            let changed =
-                stored.and_then(|target| with_result(target, &notification, &result, now));
-            changed.map_or(Ok(()), |target| tx.update(target))
-        };
-        self.store.transact(now, write).await?;
+        let write = self.store.transact(now, |tx| {
+            let Some(stored) = tx.view().get::<NotificationTarget>(id) else { return Ok(()) };
+            match with_result(stored, &notification, &result, now) {
+                Some(changed) => tx.update(changed),
+                None => Ok(()),
+            }
+        });
+        write.await?;
 
         match result {
             Err(SendError::Unavailable(_)) => Ok(Next::retry_within(Self::MAX_RETRY_DELAY)),
@@ -88,19 +93,29 @@ fn with_result(
     result: &Result<(), SendError>,
     now: i64,
 ) -> Option<NotificationTarget> {
-    let mut target = stored.clone();
     let age = now.saturating_sub(notification.created_at.as_ref().map_or(0, to_nanos));
     let is_test = notification.event() == EventType::Test;
     let is_retried =
         matches!(result, Err(SendError::Unavailable(_))) && !is_test && age < nanos(MAX_AGE);
-    target.error = result.as_ref().err().map(sanitize::error_message).unwrap_or_default();
-    sanitize::truncate_middle(&mut target.error, MAX_ERROR_LEN);
-    if result.is_ok() {
-        target.delivered += 1;
-        target.last_delivered_at = Some(from_nanos(now));
-    } else if !is_retried && !is_test {
-        target.dropped += 1;
+
+    let mut target = stored.clone();
+    match result {
+        Ok(()) => {
+            target.error.clear();
+            target.delivered += 1;
+            target.last_delivered_at = Some(from_nanos(now));
+        }
+        Err(error) => {
+            target.error = sanitize::error_message(error);
+            sanitize::truncate_middle(&mut target.error, MAX_ERROR_LEN);
+            if !is_retried && !is_test {
+                target.dropped += 1;
+            }
+        }
     }
-    target.pending.retain(|pending| is_retried || pending.id != notification.id);
+    if !is_retried {
+        target.pending.retain(|pending| pending.id != notification.id);
+    }
+
     (target != *stored).then_some(target)
 }

@@ -44,6 +44,7 @@ impl Events {
     }
 }
 
+/// Returns the fingerprint and the notification of a problem, or `None` if it has no event type.
 fn to_notification(problem: Problem) -> Option<(u64, Notification)> {
     let event = problem.event?;
     let key = format!("{}/{}/{}", problem.event().name(), problem.object_id(), problem.occurrence);

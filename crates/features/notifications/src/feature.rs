@@ -21,6 +21,7 @@ pub struct Notifications {
 }
 
 impl Notifications {
+    /// Creates the feature, which delivers all notifications through `sender`.
     pub fn new(sender: Arc<dyn WebhookSender>) -> Self {
         Self { sender }
     }

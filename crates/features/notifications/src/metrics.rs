@@ -6,18 +6,22 @@ use swarm_metrics::Metric;
 use swarm_raft_store::View;
 
 pub(crate) fn collect(view: &View) -> Vec<Metric> {
-    let samples = |count: fn(&NotificationTarget) -> u64| {
-        view.all::<NotificationTarget>().map(move |target| ([target.name()], count(target) as f64))
-    };
     vec![
         Metric::gauge("swarm_notifications_pending", "Number of undelivered notifications.")
-            .with_labels(["target"], samples(|target| target.pending.len() as u64)),
+            .with_labels(["target"], per_target(view, |target| target.pending.len() as u64)),
         Metric::counter(
             "swarm_notifications_delivered_total",
             "Number of delivered notifications.",
         )
-        .with_labels(["target"], samples(|target| target.delivered)),
+        .with_labels(["target"], per_target(view, |target| target.delivered)),
         Metric::counter("swarm_notifications_dropped_total", "Number of discarded notifications.")
-            .with_labels(["target"], samples(|target| target.dropped)),
+            .with_labels(["target"], per_target(view, |target| target.dropped)),
     ]
+}
+
+fn per_target(
+    view: &View,
+    count: fn(&NotificationTarget) -> u64,
+) -> impl Iterator<Item = ([&str; 1], f64)> {
+    view.all::<NotificationTarget>().map(move |target| ([target.name()], count(target) as f64))
 }

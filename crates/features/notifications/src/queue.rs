@@ -9,7 +9,7 @@ use swarm_controller::changes::{Tasks, affects};
 use swarm_controller::clock::Clock;
 use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_problem::Checks;
-use swarm_raft_store::{Change, Store, StoreError, Transaction, View};
+use swarm_raft_store::{Change, Store, StoreError, View};
 use tokio::time::Instant;
 
 use crate::events::{self, Events};
@@ -67,14 +67,18 @@ async fn store_events(
     version: u64,
     now: i64,
 ) -> Result<(), StoreError> {
-    let write = |tx: &mut Transaction| {
-        // A newer target has a newer set of known events.
-        let is_older = |t: &&NotificationTarget| t.meta.is_some_and(|m| m.created_index <= version);
-        let targets = tx.view().all::<NotificationTarget>().filter(is_older);
-        let changed: Vec<_> = targets.filter_map(|t| enqueue(t, events, now)).collect();
+    let write = store.transact(now, |tx| {
+        // A target that was created after the scan knows newer events, which must not be
+        // overwritten.
+        let changed: Vec<_> = tx
+            .view()
+            .all::<NotificationTarget>()
+            .filter(|target| target.meta.is_some_and(|meta| meta.created_index <= version))
+            .filter_map(|target| enqueue(target, events, now))
+            .collect();
         changed.into_iter().try_for_each(|target| tx.update(target))
-    };
-    store.transact(now, write).await
+    });
+    write.await
 }
 
 /// Returns the target with the new events queued, or `None` if it is up to date. A full queue drops its oldest entries.
@@ -83,14 +87,19 @@ fn enqueue(target: &NotificationTarget, events: &Events, now: i64) -> Option<Not
     if target.known_events == fingerprints {
         return None;
     }
+
     let mut target = target.clone();
     for (fingerprint, notification) in &events.notifications {
         let is_selected = target.events.is_empty() || target.events.contains(&notification.event);
         if is_selected && target.known_events.binary_search(fingerprint).is_err() {
-            let (id, created_at) = (id::random_id(), Some(from_nanos(now)));
-            target.pending.push(Notification { id, created_at, ..notification.clone() });
+            target.pending.push(Notification {
+                id: id::random_id(),
+                created_at: Some(from_nanos(now)),
+                ..notification.clone()
+            });
         }
     }
+
     let excess = target.pending.len().saturating_sub(MAX_PENDING_NOTIFICATIONS);
     target.pending.drain(..excess);
     target.dropped += excess as u64;

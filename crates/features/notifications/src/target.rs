@@ -1,4 +1,4 @@
-//! Notification target handlers. The `notify` module fills and delivers the queues.
+//! Notification target handlers. The `queue` and `delivery` modules fill and empty the queues.
 
 use std::time::Duration;
 
@@ -22,9 +22,12 @@ pub(crate) async fn create(
     request: CreateNotificationTargetRequest,
 ) -> Result<CreateNotificationTargetResponse, ApiError> {
     let mut target = new_target(context.nth_new_id(0), request)?;
+
     // Problems that began before the target existed are not sent.
-    let (view, now) = (context.view().await?, context.clock.now_nanos());
+    let view = context.view().await?;
+    let now = context.clock.now_nanos();
     target.known_events = Events::find(checks, &view, now).await.fingerprints(&[]);
+
     let name = target.name();
     let commit = context.write_idempotent(|tx| {
         if tx.view().by_name::<NotificationTarget>(name).is_some() {
@@ -51,12 +54,15 @@ fn new_target(
     name::validate_secret_or_config(&name).map_err(|error| ApiError::Invalid(error.to_string()))?;
     let origin = endpoint.clone().unwrap_or_default().validate();
     let origin = origin.map_err(|error| ApiError::Invalid(error.to_string()))?;
+
     events.sort_unstable();
     events.dedup();
-    let is_selectable = |event: &i32| EventType::SELECTABLE.map(i32::from).contains(event);
-    if !events.iter().all(is_selectable) || NotificationFormat::try_from(format).is_err() {
+    let selectable = EventType::SELECTABLE.map(i32::from);
+    let are_events_known = events.iter().all(|event| selectable.contains(event));
+    if !are_events_known || NotificationFormat::try_from(format).is_err() {
         return Err(ApiError::Invalid("unknown notification event type or format".into()));
     }
+
     let annotations = Some(Annotations { name, ..Annotations::default() });
     Ok(NotificationTarget {
         id,
@@ -90,16 +96,21 @@ pub(crate) async fn remove(
     commit.await.map(|_| RemoveNotificationTargetResponse {})
 }
 
+/// Puts a test notification at the front of the queue, and waits for the result of its delivery.
 pub(crate) async fn test(
     context: &ControlContext,
     request: TestNotificationTargetRequest,
 ) -> Result<TestNotificationTargetResponse, ApiError> {
-    let (id, mut commits) = (id::random_id(), context.store.subscribe());
+    let id = id::random_id();
+    let mut commits = context.store.subscribe();
+
     let commit = context.write(|tx| {
         let mut target = tx.view().resolve::<NotificationTarget>(&request.target)?.clone();
+        // A full queue has space for one test.
         if target.pending.len() > MAX_PENDING_NOTIFICATIONS {
             return Err(ApiError::Conflict("another test is in progress".into()));
         }
+
         let notification = Notification {
             id: id.clone(),
             event: EventType::Test.into(),
@@ -113,8 +124,12 @@ pub(crate) async fn test(
         Ok(tx.update(target)?)
     });
     commit.await?;
-    let error = tokio::time::timeout(TEST_TIMEOUT, wait_for_attempt(&mut commits, &id)).await;
-    let error = error.ok().flatten().unwrap_or_else(|| "the result is unknown".into());
+
+    let error = match tokio::time::timeout(TEST_TIMEOUT, wait_for_attempt(&mut commits, &id)).await
+    {
+        Ok(Some(error)) => error,
+        Ok(None) | Err(_) => "the result is unknown".into(),
+    };
     if error.is_empty() {
         return Ok(TestNotificationTargetResponse {});
     }
@@ -123,15 +138,24 @@ pub(crate) async fn test(
 
 /// Waits until notification `id` leaves its queue. Returns the error of the attempt, or `None` if it was not observed.
 async fn wait_for_attempt(commits: &mut Subscription, id: &str) -> Option<String> {
-    let is_pending = |target: &NotificationTarget| target.pending.iter().any(|n| n.id == id);
     loop {
-        for change in &commits.next().await.ok()?.changes {
-            match change.object::<NotificationTarget>().zip(change.old()) {
-                Some((_, old)) if !is_pending(old) => {}
-                Some(_) if change.action == Action::Removed => return None,
-                Some((new, _)) if !is_pending(new) => return Some(new.error.clone()),
-                _ => {}
+        let commit = commits.next().await.ok()?;
+        for change in &commit.changes {
+            let Some(new) = change.object::<NotificationTarget>() else { continue };
+            if !change.old().is_some_and(|old| is_pending(old, id)) {
+                continue;
+            }
+
+            if change.action == Action::Removed {
+                return None;
+            }
+            if !is_pending(new, id) {
+                return Some(new.error.clone());
             }
         }
     }
+}
+
+fn is_pending(target: &NotificationTarget, id: &str) -> bool {
+    target.pending.iter().any(|notification| notification.id == id)
 }

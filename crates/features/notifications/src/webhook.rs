@@ -20,6 +20,7 @@ const PERMANENT_STATUSES: [StatusCode; 3] =
 
 /// Implementation of [`WebhookSender`]. Notifications are rare, so it keeps no connections.
 pub struct HttpSender {
+    /// Identifies the cluster in notifications of the JSON format.
     pub cluster_id: String,
 }
 
@@ -111,12 +112,17 @@ impl WebhookSender for HttpSender {
                 request =
                     request.header("x-swarm-signature-256", sign(&endpoint.signing_secret, &body));
             }
+
             let status = request.body(body).send().await.map_err(unavailable)?.status();
+            if status.is_success() {
+                return Ok(());
+            }
+
             let message = format!("the receiver responded with {status}");
-            match status {
-                _ if status.is_success() => Ok(()),
-                _ if PERMANENT_STATUSES.contains(&status) => Err(SendError::Rejected(message)),
-                _ => Err(SendError::Unavailable(message)),
+            if PERMANENT_STATUSES.contains(&status) {
+                Err(SendError::Rejected(message))
+            } else {
+                Err(SendError::Unavailable(message))
             }
         })
     }

@@ -32,16 +32,19 @@ impl Verifier {
     /// Returns whether one of the headers proves knowledge of the secret.
     pub fn verify(self, headers: &HeaderMap) -> bool {
         let expected = self.payload.sign();
-        let is_signed = SIGNATURE_HEADERS.into_iter().any(|(name, prefix)| {
-            let value =
-                headers.get(name).and_then(|v| v.as_bytes().strip_prefix(prefix.as_bytes()));
-            let signature = value.and_then(|value| hex::decode(value).ok());
-            signature.is_some_and(|s| verify_slices_are_equal(&s, expected.as_ref()).is_ok())
-        });
-        let token = headers.get(TOKEN_HEADER).map(|token| digest(&SHA256, token.as_bytes()));
-        let secret = self.secret_digest;
-        is_signed
-            || token.is_some_and(|t| verify_slices_are_equal(t.as_ref(), secret.as_ref()).is_ok())
+        for (name, prefix) in SIGNATURE_HEADERS {
+            if let Some(value) = headers.get(name)
+                && let Some(digits) = value.as_bytes().strip_prefix(prefix.as_bytes())
+                && let Ok(signature) = hex::decode(digits)
+                && verify_slices_are_equal(&signature, expected.as_ref()).is_ok()
+            {
+                return true;
+            }
+        }
+
+        let Some(token) = headers.get(TOKEN_HEADER) else { return false };
+        let token_digest = digest(&SHA256, token.as_bytes());
+        verify_slices_are_equal(token_digest.as_ref(), self.secret_digest.as_ref()).is_ok()
     }
 }
 

@@ -17,8 +17,11 @@ pub struct ExternalAccount(ExternalAccountKey);
 impl ExternalAccount {
     /// Decodes a key in base64url or base64. Returns `None` if it is invalid.
     pub fn new(id: &str, key: &str) -> Option<Self> {
-        let key = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
-        let key = URL_SAFE_NO_PAD.decode(key).ok().filter(|key| !key.is_empty())?;
+        let base64url = key.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let key = URL_SAFE_NO_PAD.decode(base64url).ok()?;
+        if key.is_empty() {
+            return None;
+        }
         Some(Self(ExternalAccountKey::new(id.to_owned(), &key)))
     }
 }
@@ -64,6 +67,7 @@ impl Client {
     ) -> Result<Registration, AcmeError> {
         let (transport, directory) = fetch_directory(settings).await?;
         check_profile(&directory, &settings.profile)?;
+
         let contacts = contacts(settings);
         let contact: Vec<&str> = contacts.iter().map(String::as_str).collect();
         let request = NewAccount {
@@ -71,11 +75,14 @@ impl Client {
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
+
         let builder = Account::builder_with_http(Box::new(transport.clone()));
         let url = settings.directory_url.clone();
         let created = builder.create(&request, url, external.map(|external| &external.0)).await;
         let (account, credentials) = created.map_err(|error| transport.error(error))?;
-        let (url, terms_url) = (account.id().to_owned(), directory.meta.terms_of_service);
+
+        let url = account.id().to_owned();
+        let terms_url = directory.meta.terms_of_service;
         Ok(Registration {
             account: AcmeAccount { url, terms_url, ..settings.clone() },
             key: credentials.private_key().secret_pkcs8_der().to_vec(),
@@ -86,10 +93,12 @@ impl Client {
     pub async fn update(settings: &AcmeAccount, key: &[u8]) -> Result<Registration, AcmeError> {
         let client = Self::connect(settings, key).await?;
         check_profile(&client.directory, &settings.profile)?;
+
         let contacts = contacts(settings);
         let contact: Vec<&str> = contacts.iter().map(String::as_str).collect();
         let updated = client.account.update_contacts(&contact).await;
         updated.map_err(|error| client.transport.error(error))?;
+
         let terms_url = client.directory.meta.terms_of_service;
         Ok(Registration { account: AcmeAccount { terms_url, ..settings.clone() }, key: key.into() })
     }
@@ -97,9 +106,12 @@ impl Client {
     /// Fetches the directory of a registered account.
     pub async fn connect(settings: &AcmeAccount, key: &[u8]) -> Result<Self, AcmeError> {
         let (transport, directory) = fetch_directory(settings).await?;
+
         let builder = Account::builder_with_http(Box::new(transport.clone()));
-        let (id, url) = (settings.url.clone(), settings.directory_url.clone());
-        let account = builder.from_parts(id, PrivatePkcs8KeyDer::from(key), url).await?;
+        let key = PrivatePkcs8KeyDer::from(key);
+        let account =
+            builder.from_parts(settings.url.clone(), key, settings.directory_url.clone()).await?;
+
         Ok(Self { account, profile: settings.profile.clone(), directory, transport })
     }
 
@@ -109,13 +121,17 @@ impl Client {
         host: &str,
         replaces: Option<&RenewalId>,
     ) -> Result<Order, AcmeError> {
-        let replaces = replaces.filter(|_| self.directory.renewal_info.is_some());
+        let is_supported = self.directory.renewal_info.is_some();
+        if !is_supported || replaces.is_none() {
+            return self.new_order(host, None).await;
+        }
+
         match self.new_order(host, replaces).await {
-            // The server rejects a certificate of another account, and one that an earlier order has replaced. The
-            // library rejects an order that does not repeat the field, such as an existing order that the server reuses.
-            Err(error)
-                if replaces.is_some() && (error.ends_order || self.transport.is_accepted()) =>
-            {
+            // Retry without `replaces` in two cases. The server rejects it if the certificate
+            // belongs to another account, or if an earlier order has replaced it. The library
+            // rejects an accepted order that lacks the field, which happens if the server reuses an
+            // existing order.
+            Err(error) if error.ends_order || self.transport.is_accepted() => {
                 self.new_order(host, None).await
             }
             result => result,
@@ -127,8 +143,10 @@ impl Client {
         host: &str,
         replaces: Option<&RenewalId>,
     ) -> Result<Order, AcmeError> {
-        let identifiers =
-            [host.parse().map_or_else(|_| Identifier::Dns(host.to_owned()), Identifier::Ip)];
+        let identifiers = match host.parse() {
+            Ok(address) => [Identifier::Ip(address)],
+            Err(_) => [Identifier::Dns(host.to_owned())],
+        };
         let mut request = NewOrder::new(&identifiers);
         if let Some(id) = replaces {
             request = request.replaces(id.0.clone());
@@ -136,6 +154,7 @@ impl Client {
         if !self.profile.is_empty() {
             request = request.profile(&self.profile);
         }
+
         let order = self.account.new_order(&request).await;
         let order = order.map_err(|error| self.transport.error(error))?;
         Ok(Order::new(order, self.transport.clone()))
@@ -157,21 +176,28 @@ impl Client {
 
 async fn fetch_directory(settings: &AcmeAccount) -> Result<(Transport, Directory), AcmeError> {
     let url = &settings.directory_url;
-    let invalid =
-        |reason: &str| AcmeError::server(format!("{url} is not an ACME directory: {reason}"));
-    url.parse::<http::Uri>().map_err(|_| invalid("invalid URL"))?;
-    let client = transport::new_client(url, &settings.ca_pem).map_err(AcmeError::server)?;
-    let response = transport::send(client.get(url)).await.map_err(AcmeError::server)?;
+    url.parse::<http::Uri>().map_err(|_| invalid_directory(url, "invalid URL"))?;
+
+    let client = transport::new_client(url, &settings.ca_pem)?;
+    let response = transport::send(client.get(url)).await?;
     if !response.status().is_success() {
         let retry_after = swarm_http_client::retry_after(response.headers());
         let message = format!("{url} responded with {}", response.status());
         return Err(AcmeError { retry_after, ..AcmeError::server(message) });
     }
+
     let body = response.into_body();
     let directory: Directory =
-        serde_json::from_slice(&body).map_err(|error| invalid(&error.to_string()))?;
-    directory.new_nonce.parse::<http::Uri>().map_err(|_| invalid("invalid newNonce URL"))?;
+        serde_json::from_slice(&body).map_err(|error| invalid_directory(url, error))?;
+    if directory.new_nonce.parse::<http::Uri>().is_err() {
+        return Err(invalid_directory(url, "invalid newNonce URL"));
+    }
+
     Ok((Transport::new(client, url.clone(), body), directory))
+}
+
+fn invalid_directory(url: &str, reason: impl std::fmt::Display) -> AcmeError {
+    AcmeError::server(format!("{url} is not an ACME directory: {reason}"))
 }
 
 fn check_profile(directory: &Directory, profile: &str) -> Result<(), AcmeError> {
@@ -179,6 +205,7 @@ fn check_profile(directory: &Directory, profile: &str) -> Result<(), AcmeError> 
     if profile.is_empty() || profiles.contains_key(profile) {
         return Ok(());
     }
+
     let names: Vec<&str> = profiles.keys().map(String::as_str).collect();
     let offered = if names.is_empty() { "no profiles".to_owned() } else { names.join(", ") };
     let message = format!("unknown profile {profile}: the server offers {offered}");
@@ -186,6 +213,8 @@ fn check_profile(directory: &Directory, profile: &str) -> Result<(), AcmeError> 
 }
 
 fn contacts(settings: &AcmeAccount) -> Vec<String> {
-    let email = Some(&settings.email).filter(|email| !email.is_empty());
-    email.map(|email| format!("mailto:{email}")).into_iter().collect()
+    if settings.email.is_empty() {
+        return Vec::new();
+    }
+    vec![format!("mailto:{}", settings.email)]
 }

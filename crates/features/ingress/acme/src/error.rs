@@ -37,10 +37,12 @@ impl AcmeError {
 
     /// Converts a problem document. See RFC 8555, section 6.7, for the types.
     pub(crate) fn from_problem(document: &Problem) -> Self {
+        // The first subproblem, if there is one, is more specific than the document itself.
         let cause = document.subproblems.first();
         let kind = cause.and_then(|cause| cause.r#type.as_deref()).or(document.r#type.as_deref());
         let kind = kind.unwrap_or("unknown").trim_start_matches("urn:ietf:params:acme:error:");
         let detail = cause.and_then(|cause| cause.detail.as_deref()).or(document.detail.as_deref());
+
         let problem = match kind {
             "rateLimited" => CertificateProblem::RateLimited,
             "accountDoesNotExist"
@@ -60,6 +62,7 @@ impl AcmeError {
             "incorrectResponse" | "tls" => CertificateProblem::Response,
             _ => CertificateProblem::Server,
         };
+
         let is_transient = matches!(kind, "rateLimited" | "badNonce" | "serverInternal")
             || document.status.is_some_and(|status| status >= 500);
         let message = format!("{} ({kind})", detail.unwrap_or("the ACME server reported an error"));

@@ -67,6 +67,7 @@ impl Order {
         if std::mem::replace(&mut self.is_outdated, true) {
             self.inner.refresh().await.map_err(|error| self.transport.error(error))?;
         }
+
         let status = self.inner.state().status;
         let processing = Progress::Processing(self.transport.retry_after());
         match status {
@@ -84,16 +85,19 @@ impl Order {
         }
     }
 
+    /// Returns the challenge of a pending order, unless its validation has already started.
     async fn pending_challenge(&mut self, kind: AcmeChallenge) -> Result<Progress, AcmeError> {
         let transport = self.transport.clone();
         let mut authorizations = self.inner.authorizations();
         let authorization = authorizations.next().await.ok_or_else(no_authorization)?;
         let mut authorization = authorization.map_err(|error| transport.error(error))?;
+
         let is_started = authorization.status != AuthorizationStatus::Pending
             || authorization.challenges.iter().any(|c| c.status != ChallengeStatus::Pending);
         if is_started {
             return Ok(Progress::Processing(transport.retry_after()));
         }
+
         let challenge = authorization.challenge(challenge_type(kind));
         let challenge = challenge.ok_or_else(|| not_offered(kind))?;
         let response = challenge.key_authorization();
@@ -112,6 +116,7 @@ impl Order {
         let mut authorizations = self.inner.authorizations();
         let authorization = authorizations.next().await.ok_or_else(no_authorization)?;
         let mut authorization = authorization.map_err(|error| transport.error(error))?;
+
         let challenge = authorization.challenge(challenge_type(kind));
         let mut challenge = challenge.ok_or_else(|| not_offered(kind))?;
         match challenge.set_ready().await {
@@ -124,6 +129,7 @@ impl Order {
             }
             Err(error) => return Err(transport.error(error)),
         }
+
         self.is_validation_requested = true;
         Ok(())
     }
@@ -137,6 +143,7 @@ impl Order {
                 if document.r#type.as_deref() == Some(ORDER_NOT_READY) => {}
             Err(error) => return Err(self.transport.error(error)),
         }
+
         self.is_finalized = true;
         Ok(())
     }
@@ -152,8 +159,11 @@ impl Order {
             }
             _ => None,
         };
-        let expired = || AcmeError::server("the order has expired").ending_order();
-        challenge_error.or(order_error).unwrap_or_else(expired)
+
+        match challenge_error.or(order_error) {
+            Some(error) => error,
+            None => AcmeError::server("the order has expired").ending_order(),
+        }
     }
 }
 

@@ -43,14 +43,16 @@ struct SuggestedWindow {
     end: String,
 }
 
+/// Fetches the window of a certificate from the directory's `renewalInfo` URL.
 pub(crate) async fn fetch(
     client: &Client,
     base_url: &str,
     id: &RenewalId,
 ) -> Result<RenewalWindow, AcmeError> {
     let request = client.get(format!("{}/{}", base_url.trim_end_matches('/'), id.0));
-    let response = transport::send(request).await.map_err(AcmeError::server)?;
+    let response = transport::send(request).await?;
     let retry_after = retry_after(response.headers());
+
     let Some((start, end)) = parse(response.body()) else {
         let message = format!("invalid renewal information, with status {}", response.status());
         return Err(AcmeError { retry_after, ..AcmeError::server(message) });
@@ -58,11 +60,17 @@ pub(crate) async fn fetch(
     Ok(RenewalWindow { start, end, retry_after })
 }
 
+/// Returns the start and the end of the window, or `None` if it is malformed or empty.
 fn parse(body: &[u8]) -> Option<(i64, i64)> {
     let window = serde_json::from_slice::<RenewalInfo>(body).ok()?.suggested_window;
-    let nanos = |text: &str| i64::try_from(text.parse::<Timestamp>().ok()?.as_nanosecond()).ok();
-    Some((nanos(&window.start)?, nanos(&window.end)?))
-        .filter(|(start, end)| (0..*end).contains(start))
+    let start = parse_unix_nanos(&window.start)?;
+    let end = parse_unix_nanos(&window.end)?;
+    (0 <= start && start < end).then_some((start, end))
+}
+
+fn parse_unix_nanos(text: &str) -> Option<i64> {
+    let time: Timestamp = text.parse().ok()?;
+    i64::try_from(time.as_nanosecond()).ok()
 }
 
 #[cfg(test)]

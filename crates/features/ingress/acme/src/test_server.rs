@@ -13,11 +13,15 @@ pub async fn start<H: Display + Send + 'static>(
     let url = format!("http://{}", listener.local_addr().unwrap());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            let mut stream = BufReader::new(stream);
+
+            // The head ends with an empty line, which consists of CR and LF.
+            let mut head = String::new();
             while stream.read_line(&mut head).await.unwrap() > 2 {}
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
             stream.read_exact(&mut body).await.unwrap();
+
             let (status, headers, body) = respond(&head, str::from_utf8(&body).unwrap());
             let response =
                 format!("HTTP/1.1 {status} \r\n{headers}Connection: close\r\n\r\n{body}");

@@ -17,25 +17,46 @@ use crate::AcmeError;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_RESPONSE_BYTES: u64 = 256 << 10;
 
+/// Failure to obtain a response that the caller can interpret.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransportError {
+    #[error(transparent)]
+    CreateClient(swarm_http_client::Error),
+    #[error("request to {host} failed: {source}")]
+    Send { host: String, source: swarm_http_client::Error },
+    #[error("failed to read the response: {0}")]
+    Read(#[source] swarm_http_client::Error),
+    /// An error response that is not a problem document.
+    #[error("the ACME server responded with {0}")]
+    Status(StatusCode),
+}
+
+impl From<TransportError> for AcmeError {
+    fn from(error: TransportError) -> Self {
+        Self::server(error.to_string())
+    }
+}
+
 /// Creates a client for the server at `url` that also trusts the certificates in `ca_pem`.
-pub(crate) fn new_client(url: &str, ca_pem: &str) -> Result<Client, String> {
+pub(crate) fn new_client(url: &str, ca_pem: &str) -> Result<Client, TransportError> {
     let options = Options {
         follow: Follow::Links,
         tls: Tls::trusting(ca_pem),
         https_only: url.starts_with("https:"),
         ..Options::default()
     };
-    Client::new(url, options).map_err(|error| error.to_string())
+    Client::new(url, options).map_err(TransportError::CreateClient)
 }
 
 /// Sends a request and reads its response.
-pub(crate) async fn send(request: swarm_http_client::Request) -> Result<Response<Bytes>, String> {
+pub(crate) async fn send(
+    request: swarm_http_client::Request,
+) -> Result<Response<Bytes>, TransportError> {
     let host = request.host().unwrap_or_else(|| "the server".into());
     let response = request.timeout(TIMEOUT).send().await;
-    let response = response.map_err(|error| format!("request to {host} failed: {error}"))?;
+    let response = response.map_err(|source| TransportError::Send { host, source })?;
 
-    let buffered = response.buffer(MAX_RESPONSE_BYTES).await;
-    buffered.map_err(|error| format!("failed to read the response: {error}"))
+    response.buffer(MAX_RESPONSE_BYTES).await.map_err(TransportError::Read)
 }
 
 /// Connection of `instant-acme` to one server. It records the status and Retry-After, which the library's errors omit.
@@ -80,26 +101,33 @@ impl Transport {
         AcmeError { retry_after: self.retry_after(), ..error.into() }
     }
 
+    /// Performs a request of the library, and records the metadata of the response.
     async fn exchange(
         &self,
         request: Request<BodyWrapper<Bytes>>,
-    ) -> Result<Response<Bytes>, String> {
+    ) -> Result<Response<Bytes>, TransportError> {
         let (parts, body) = request.into_parts();
         if parts.uri == *self.directory_url.as_str() {
             return Ok(Response::new(self.directory.clone()));
         }
+
         let Ok(body) = body.collect().await;
         let request = self.client.request(parts.method, parts.uri.to_string());
         *self.last.lock() = LastResponse::default();
         let mut response = send(request.headers(parts.headers).body(body.to_bytes())).await?;
         let retry_after = retry_after(response.headers());
         *self.last.lock() = LastResponse { status: Some(response.status()), retry_after };
+
         // The library would overflow on a large value.
         response.headers_mut().remove(RETRY_AFTER);
-        let content_type = response.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
-        if !response.status().is_success() && !content_type.is_some_and(|t| t.contains("json")) {
-            return Err(format!("the ACME server responded with {}", response.status()));
+
+        let content_type =
+            response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let is_json = content_type.is_some_and(|content_type| content_type.contains("json"));
+        if !response.status().is_success() && !is_json {
+            return Err(TransportError::Status(response.status()));
         }
+
         Ok(response)
     }
 }
@@ -116,7 +144,7 @@ impl HttpClient for Transport {
                     let (parts, body) = response.into_parts();
                     Ok(BytesResponse { parts, body: Box::new(body) })
                 }
-                Err(message) => Err(instant_acme::Error::Other(message.into())),
+                Err(error) => Err(instant_acme::Error::Other(error.into())),
             }
         })
     }

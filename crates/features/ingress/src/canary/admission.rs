@@ -7,18 +7,24 @@ use swarm_raft_store::Transaction;
 
 /// Rejects a change after which a release could not compare the versions. Routes from labels must be up to date.
 pub fn check(tx: &Transaction) -> Result<(), ApiError> {
-    tx.changes::<Service>()
-        .try_for_each(|(old, new)| new.map_or(Ok(()), |new| check_service(old, new)))
+    for (old, new) in tx.changes::<Service>() {
+        if let Some(new) = new {
+            check_service(old, new)?;
+        }
+    }
+    Ok(())
 }
 
 fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiError> {
     if service.canary_config().is_none() || old.is_some_and(|old| old.spec == service.spec) {
         return Ok(());
     }
-    let (name, ports) = (service.spec_name(), http_ports(service));
+
+    let ports = http_ports(service);
     let old_ports = old.map(http_ports).unwrap_or_default();
     // The routes of a service can disappear with a change of the cluster settings. It must remain possible to scale it.
     let had_no_route = old.is_some_and(|old| old.canary_config().is_some()) && old_ports.is_empty();
+
     let problem = if ports.is_empty() && !had_no_route {
         "a canary release requires a route that is not a TLS passthrough; add one, or disable \
          canary releases"
@@ -28,5 +34,5 @@ fn check_service(old: Option<&Service>, service: &Service) -> Result<(), ApiErro
     } else {
         return Ok(());
     };
-    Err(ApiError::Invalid(format!("service {name}: {problem}")))
+    Err(ApiError::Invalid(format!("service {}: {problem}", service.spec_name())))
 }

@@ -39,10 +39,13 @@ fn error_rate(counts: &TrafficCounts) -> Rate {
 
 /// Returns the rate of the requests in the buckets after the one that contains `limit`.
 fn slow_rate(counts: &TrafficCounts, limit: Duration) -> Rate {
-    let sum_from = |index| {
-        counts.latency_buckets.iter().skip(index).fold(0, |sum: u64, n| sum.saturating_add(*n))
-    };
-    Rate { events: sum_from(latency::bucket(limit) + 1), trials: sum_from(0) }
+    let slow = requests_from_bucket(counts, latency::bucket(limit) + 1);
+    Rate { events: slow, trials: requests_from_bucket(counts, 0) }
+}
+
+/// Returns the number of requests in the latency bucket `first` and in all slower ones.
+fn requests_from_bucket(counts: &TrafficCounts, first: usize) -> u64 {
+    counts.latency_buckets.iter().skip(first).copied().fold(0, u64::saturating_add)
 }
 
 /// Result of [`compare`].
@@ -59,36 +62,54 @@ pub(super) struct Comparison {
 /// Workers are not trusted, so each check is repeated without each node. A node thus cannot hide a regression that the other
 /// nodes observe, however many requests it reports.
 pub(super) fn compare(config: &CanaryConfig, nodes: &[VersionCounts]) -> Comparison {
-    let add = |sum: VersionCounts, node: &VersionCounts| VersionCounts {
+    let total = nodes.iter().fold(VersionCounts::default(), |sum, node| VersionCounts {
         stable: sum.stable.saturating_add(&node.stable),
         canary: sum.canary.saturating_add(&node.canary),
-    };
-    let total = nodes.iter().fold(VersionCounts::default(), add);
-    let is_enough = |stable: u64, canary: u64| stable.min(canary) >= config.min_requests();
-    if !is_enough(total.stable.requests, total.canary.requests) {
+    });
+    if !has_enough_requests(config, total.stable.requests, total.canary.requests) {
         return Comparison { total, ..Comparison::default() };
     }
-    let without_node = nodes.iter().map(|node| VersionCounts {
-        stable: total.stable.saturating_sub(&node.stable),
-        canary: total.canary.saturating_sub(&node.canary),
-    });
-    let subsets: Vec<VersionCounts> = without_node.collect();
-    let judge = |check: fn(&CanaryConfig, &VersionCounts) -> Check| {
-        let overall = check(config, &total);
-        let partial: Vec<Check> = subsets.iter().map(|counts| check(config, counts)).collect();
-        // In a small subset, a single bad request would suggest a regression.
-        let is_suspicious =
-            |c: &Check| is_enough(c.stable.trials, c.canary.trials) && c.suggests_regression();
-        if overall.proves_regression() || partial.iter().any(Check::proves_regression) {
-            CanaryVerdict::Fail
-        } else if overall.excludes_regression() && !partial.iter().any(is_suspicious) {
-            CanaryVerdict::Pass
-        } else {
-            CanaryVerdict::InsufficientTraffic
-        }
-    };
-    let (errors, latency) = (judge(Check::errors), judge(Check::latency));
+
+    let without_each_node: Vec<VersionCounts> = nodes
+        .iter()
+        .map(|node| VersionCounts {
+            stable: total.stable.saturating_sub(&node.stable),
+            canary: total.canary.saturating_sub(&node.canary),
+        })
+        .collect();
+
+    let errors = judge(config, Check::errors, &total, &without_each_node);
+    let latency = judge(config, Check::latency, &total, &without_each_node);
     Comparison { total, errors, latency }
+}
+
+/// Applies one check to the `total` and to each of its `subsets`, and combines the results.
+fn judge(
+    config: &CanaryConfig,
+    new_check: fn(&CanaryConfig, &VersionCounts) -> Check,
+    total: &VersionCounts,
+    subsets: &[VersionCounts],
+) -> CanaryVerdict {
+    let overall = new_check(config, total);
+    let partial: Vec<Check> = subsets.iter().map(|counts| new_check(config, counts)).collect();
+    if overall.proves_regression() || partial.iter().any(Check::proves_regression) {
+        return CanaryVerdict::Fail;
+    }
+
+    // Small subsets are ignored, because a single bad request in one would suggest a regression.
+    let has_suspicious_subset = partial.iter().any(|check| {
+        has_enough_requests(config, check.stable.trials, check.canary.trials)
+            && check.suggests_regression()
+    });
+    if overall.excludes_regression() && !has_suspicious_subset {
+        CanaryVerdict::Pass
+    } else {
+        CanaryVerdict::InsufficientTraffic
+    }
+}
+
+fn has_enough_requests(config: &CanaryConfig, stable: u64, canary: u64) -> bool {
+    stable.min(canary) >= config.min_requests()
 }
 
 /// Rates of bad requests, and the tolerated difference between them.
@@ -111,11 +132,14 @@ impl Check {
     /// A stable request is slow if it exceeds the quantile, and a canary request if it also exceeds the tolerated increase.
     fn latency(config: &CanaryConfig, counts: &VersionCounts) -> Check {
         if error_rate(&counts.stable).observed() > BROKEN_ERROR_RATE {
+            // No difference of rates exceeds this tolerance, so the check passes.
             return Check { tolerance: 1.0, ..Check::default() };
         }
+
         let Some(quantile) = latency_quantile(&counts.stable) else { return Check::default() };
         let relative = quantile.mul_f64(f64::from(config.max_latency_increase()) / 100.0);
         let limit = quantile + relative.max(config.tolerated_latency());
+
         Check {
             stable: slow_rate(&counts.stable, quantile),
             canary: slow_rate(&counts.canary, limit),

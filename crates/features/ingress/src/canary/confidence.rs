@@ -31,13 +31,20 @@ impl Rate {
         self.bound_toward(1.0, risk)
     }
 
+    /// Returns the bound between the observed rate and `limit`, which is 0 or 1.
     fn bound_toward(self, limit: f64, risk: f64) -> f64 {
         if self.trials == 0 {
             return limit;
         }
-        let (trials, observed) = (self.trials as f64, self.observed());
+
+        let trials = self.trials as f64;
+        let observed = self.observed();
+        // The expression in the module comment reaches `1 / risk` at this divergence.
         let max_divergence = (2.0 * trials.sqrt() / risk).ln() / trials;
-        let (mut inside, mut outside) = (observed, limit);
+
+        // Bisect between a rate that is plausible and one that can be excluded.
+        let mut inside = observed;
+        let mut outside = limit;
         for _ in 0..BISECTIONS {
             let middle = inside.midpoint(outside);
             if divergence(observed, middle) < max_divergence {

@@ -9,6 +9,7 @@ use swarm_rpc::{
 
 use super::CanaryStatuses;
 
+/// Returns the status of the service's release, which is empty if it has none.
 pub async fn get(
     context: &ControlContext,
     statuses: &CanaryStatuses,
@@ -26,13 +27,20 @@ pub async fn promote(
 ) -> Result<PromoteServiceResponse, ApiError> {
     let commit = context.write_idempotent(|tx| {
         let mut service = tx.view().resolve::<Service>(&request.service)?.clone();
-        let (name, version) = (service.spec_name().to_owned(), service.spec_version);
-        let conflict = |reason: &str| ApiError::Conflict(format!("service {name} {reason}"));
-        let state = service.canary.as_mut().filter(|state| state.spec_version == version);
-        let state = state.ok_or_else(|| conflict("has no canary release in progress"))?;
+        let name = service.spec_name().to_owned();
+        let version = service.spec_version;
+
+        let Some(state) = service.canary.as_mut().filter(|state| state.spec_version == version)
+        else {
+            let message = format!("service {name} has no canary release in progress");
+            return Err(ApiError::Conflict(message));
+        };
         if request.spec_version.is_some_and(|expected| expected != version) {
-            return Err(conflict("was updated again, and another version is under test"));
+            let message =
+                format!("service {name} was updated again, and another version is under test");
+            return Err(ApiError::Conflict(message));
         }
+
         state.promote = true;
         Ok(tx.update(service)?)
     });

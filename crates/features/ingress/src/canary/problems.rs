@@ -22,6 +22,7 @@ impl Check<View> for StalledCanaries {
             if service.canary.is_none() || !service.is_update_paused() {
                 continue;
             }
+
             let name = service.spec_name();
             let reason = service.update_status.as_ref().map_or("", |status| &status.reason);
             let cause = format!("the canary release is stalled: {reason}");

@@ -27,6 +27,16 @@ pub(super) struct Decision {
     pub cause: String,
 }
 
+impl Decision {
+    fn waiting(cause: impl Into<String>) -> Self {
+        Self { verdict: None, repeat: false, cause: cause.into() }
+    }
+
+    fn ended(verdict: CanaryVerdict, cause: &str) -> Self {
+        Self { verdict: Some(verdict), repeat: false, cause: cause.into() }
+    }
+}
+
 /// Decides whether a step has ended. Errors end it at once. Latency counts only after the interval, and only if a second
 /// measurement confirms it: a warm-up or a stall delays many requests together, which the confidence bounds take for proof.
 pub(super) fn decide(
@@ -35,30 +45,50 @@ pub(super) fn decide(
     progress: Progress,
 ) -> Decision {
     use CanaryVerdict::{Fail, InsufficientTraffic, Pass};
-    let waiting = |cause: String| Decision { verdict: None, repeat: false, cause };
-    let ended = |verdict, cause: &str| Decision { verdict: Some(verdict), ..waiting(cause.into()) };
+
     let interval = config.step_interval();
     let deadline = interval + config.step_timeout();
-    let left_until = |end: Duration| {
-        let seconds = end.saturating_sub(progress.elapsed).as_secs_f64().ceil();
-        duration::format(Duration::from_secs_f64(seconds))
-    };
-    let (is_due, is_overdue) = (progress.elapsed >= interval, progress.elapsed >= deadline);
-    match (comparison.errors, comparison.latency) {
-        (Fail, _) => ended(Fail, "the error rate has increased"),
-        (_, Fail) if is_due && progress.is_repeated => ended(Fail, "the latency has increased"),
-        (_, Fail) if is_due => {
-            Decision { repeat: true, ..waiting("the latency was higher, measuring again".into()) }
-        }
-        _ if !progress.has_full_share && is_overdue => {
-            ended(InsufficientTraffic, "insufficient traffic, because canary tasks are not running")
-        }
-        _ if !progress.has_full_share => waiting("waiting for canary tasks".into()),
-        _ if !is_due => waiting(format!("measuring for another {}", left_until(interval))),
-        (Pass, Pass) => ended(Pass, "no regression"),
-        _ if is_overdue => ended(InsufficientTraffic, "insufficient traffic for a verdict"),
-        _ => waiting(format!("insufficient traffic, waiting up to {}", left_until(deadline))),
+    let is_due = progress.elapsed >= interval;
+    let is_overdue = progress.elapsed >= deadline;
+
+    if comparison.errors == Fail {
+        return Decision::ended(Fail, "the error rate has increased");
     }
+    if comparison.latency == Fail && is_due {
+        if progress.is_repeated {
+            return Decision::ended(Fail, "the latency has increased");
+        }
+        return Decision {
+            repeat: true,
+            ..Decision::waiting("the latency was higher, measuring again")
+        };
+    }
+
+    if !progress.has_full_share {
+        if is_overdue {
+            let cause = "insufficient traffic, because canary tasks are not running";
+            return Decision::ended(InsufficientTraffic, cause);
+        }
+        return Decision::waiting("waiting for canary tasks");
+    }
+
+    if !is_due {
+        let remaining = format_remaining(interval, progress.elapsed);
+        Decision::waiting(format!("measuring for another {remaining}"))
+    } else if comparison.errors == Pass && comparison.latency == Pass {
+        Decision::ended(Pass, "no regression")
+    } else if is_overdue {
+        Decision::ended(InsufficientTraffic, "insufficient traffic for a verdict")
+    } else {
+        let remaining = format_remaining(deadline, progress.elapsed);
+        Decision::waiting(format!("insufficient traffic, waiting up to {remaining}"))
+    }
+}
+
+/// Formats the time from `elapsed` until `end`, rounded up to whole seconds.
+fn format_remaining(end: Duration, elapsed: Duration) -> String {
+    let seconds = end.saturating_sub(elapsed).as_secs_f64().ceil();
+    duration::format(Duration::from_secs_f64(seconds))
 }
 
 #[cfg(test)]

@@ -35,7 +35,9 @@ pub(crate) struct AcmeController {
 }
 
 /// One run of a job.
-struct AcmeJob<'a>(Leader<'a>);
+struct AcmeJob<'a> {
+    leader: Leader<'a>,
+}
 
 /// The state whose change makes the job due.
 #[derive(Clone, PartialEq)]
@@ -60,22 +62,18 @@ impl Controller for AcmeController {
 
     fn inputs(&self, view: &View) -> Jobs<Input> {
         let Some(cluster) = view.cluster() else { return Jobs::none() };
-        let input = |certificate: &Certificate| {
-            let account = cluster.acme_account().filter(|_| can_order(cluster, certificate));
-            let input = Input {
-                due_at: account.map(|account| schedule::order_due_at(certificate, account)),
-                stale_records: certificate.stale_records.clone(),
-                settings_version: certificate.order.as_ref().map_or(0, |_| cluster.version()),
-            };
-            let has_work = input.due_at.is_some() || !input.stale_records.is_empty();
-            has_work.then(|| (certificate.id.clone(), input))
-        };
-        view.all::<Certificate>().filter_map(input).collect()
+
+        let jobs = view.all::<Certificate>().filter_map(|certificate| {
+            let input = job_input(cluster, certificate)?;
+            Some((certificate.id.clone(), input))
+        });
+        jobs.collect()
     }
 
     async fn run(&self, id: &str, _: Input) -> Result<Next, JobError> {
         let Self { store, clock, dispatcher } = self;
-        let job = AcmeJob(Leader { store, clock, dispatcher });
+        let job = AcmeJob { leader: Leader { store, clock, dispatcher } };
+
         let advanced = job.advance(id).await;
         let cleaned_up = job.delete_stale_records(id).await;
         let mut delay = advanced?;
@@ -89,14 +87,35 @@ impl Controller for AcmeController {
     }
 }
 
+/// Returns `None` if the certificate can neither be ordered nor has records to delete.
+fn job_input(cluster: &Cluster, certificate: &Certificate) -> Option<Input> {
+    let due_at = match cluster.acme_account() {
+        Some(account) if can_order(cluster, certificate) => {
+            Some(schedule::order_due_at(certificate, account))
+        }
+        _ => None,
+    };
+    if due_at.is_none() && certificate.stale_records.is_empty() {
+        return None;
+    }
+
+    Some(Input {
+        due_at,
+        stale_records: certificate.stale_records.clone(),
+        settings_version: if certificate.order.is_some() { cluster.version() } else { 0 },
+    })
+}
+
 fn can_order(cluster: &Cluster, certificate: &Certificate) -> bool {
     schedule::uses_acme(certificate) && source::acme_obstacle(cluster, certificate.host()).is_none()
 }
 
 impl AcmeJob<'_> {
+    /// Returns the certificate and its settings, or `None` if it cannot be ordered.
     fn load(&self, id: &str) -> Option<(Certificate, Settings)> {
-        let view = self.0.store.view();
-        let (cluster, certificate) = (view.cluster()?, view.get::<Certificate>(id)?);
+        let view = self.leader.store.view();
+        let cluster = view.cluster()?;
+        let certificate = view.get::<Certificate>(id)?;
         let settings = Settings::find(cluster, certificate.host())?;
         can_order(cluster, certificate).then(|| (certificate.clone(), settings))
     }
@@ -104,8 +123,9 @@ impl AcmeJob<'_> {
     /// Performs the step that is due, and returns the delay until the next one.
     async fn advance(&self, id: &str) -> Result<Duration, StoreError> {
         let Some((certificate, settings)) = self.load(id) else { return Ok(MAX_INTERVAL) };
+
         let due_at = schedule::order_due_at(&certificate, &settings.account);
-        let remaining = u64::try_from(due_at - self.0.clock.now_nanos()).unwrap_or(0);
+        let remaining = u64::try_from(due_at - self.leader.clock.now_nanos()).unwrap_or(0);
         let remaining = Duration::from_nanos(remaining).min(MAX_INTERVAL);
         if remaining.is_zero() {
             self.order(&certificate, &settings).await?;
@@ -114,38 +134,47 @@ impl AcmeJob<'_> {
         if certificate.failure.is_some() {
             return Ok(remaining);
         }
-        let interval = self.follow_renewal_info(&certificate, &settings).await;
-        let interval = interval.unwrap_or_else(|error| {
-            tracing::info!(host = certificate.host(), %error, "no ACME renewal information");
-            error.retry_after
-        });
-        Ok(remaining.min(interval.unwrap_or(RENEWAL_INFO_INTERVAL).max(MIN_RENEWAL_INFO_INTERVAL)))
+
+        let requested_interval = match self.follow_renewal_info(&certificate, &settings).await {
+            Ok(interval) => interval,
+            Err(error) => {
+                tracing::info!(host = certificate.host(), %error, "no ACME renewal information");
+                error.retry_after
+            }
+        };
+        let interval =
+            requested_interval.unwrap_or(RENEWAL_INFO_INTERVAL).max(MIN_RENEWAL_INFO_INTERVAL);
+        Ok(remaining.min(interval))
     }
 
+    /// Makes one attempt to obtain the certificate, and stores its outcome.
     async fn order(
         &self,
         certificate: &Certificate,
         settings: &Settings,
     ) -> Result<(), StoreError> {
-        let (id, host) = (&certificate.id, certificate.host());
-        let attempt = Attempt { leader: self.0, settings, certificate };
+        let host = certificate.host();
+        let attempt = Attempt { leader: self.leader, settings, certificate };
+
         match attempt.run().await {
             Ok(None) => Ok(()),
             Ok(Some(issued)) => {
                 tracing::info!(host, serial = issued.serial, "obtained an ACME certificate");
-                let store = |stored: &mut Certificate| {
+                let commit = self.leader.commit(&certificate.id, |stored| {
+                    // If the routes have selected another issuer since, the order has been
+                    // discarded.
                     if stored.order.is_some() {
                         schedule::record_success(stored, issued.clone());
                     }
-                };
-                self.0.commit(id, store).await
+                });
+                commit.await
             }
             Err(error) => {
                 tracing::warn!(host, %error, "failed to obtain an ACME certificate");
-                let now = self.0.clock.now_nanos();
-                let store =
-                    |stored: &mut Certificate| schedule::record_failure(stored, &error, now);
-                self.0.commit(id, store).await
+                let now = self.leader.clock.now_nanos();
+                self.leader
+                    .commit(&certificate.id, |stored| schedule::record_failure(stored, &error, now))
+                    .await
             }
         }
     }
@@ -156,17 +185,24 @@ impl AcmeJob<'_> {
         certificate: &Certificate,
         settings: &Settings,
     ) -> Result<Option<Duration>, AcmeError> {
-        let current = schedule::issued_by(certificate, &settings.account);
-        let Some((current, id)) = current.zip(current.and_then(id_of)) else { return Ok(None) };
-        let client = Client::connect(&settings.account, &settings.account_key).await?;
-        let Some(window) = client.renewal_window(&id).await? else { return Ok(None) };
-        let renew_at = schedule::time_in_window(current, window, self.0.clock.now_nanos());
-        let store = |stored: &mut Certificate| {
-            if let Some(stored) = stored.current.as_mut().filter(|c| c.serial == current.serial) {
-                stored.renew_at = Some(from_nanos(renew_at));
-            }
+        let Some(current) = schedule::issued_by(certificate, &settings.account) else {
+            return Ok(None);
         };
-        self.0.update(&certificate.id, store).await?;
+        let Some(renewal_id) = id_of(current) else { return Ok(None) };
+
+        let client = Client::connect(&settings.account, &settings.account_key).await?;
+        let Some(window) = client.renewal_window(&renewal_id).await? else { return Ok(None) };
+
+        let renew_at = schedule::time_in_window(current, window, self.leader.clock.now_nanos());
+        let update = self.leader.update(&certificate.id, |stored| {
+            if let Some(issued) = &mut stored.current
+                && issued.serial == current.serial
+            {
+                issued.renew_at = Some(from_nanos(renew_at));
+            }
+        });
+        update.await?;
+
         Ok(window.retry_after)
     }
 
@@ -174,15 +210,17 @@ impl AcmeJob<'_> {
     async fn delete_stale_records(&self, id: &str) -> Result<(), AcmeError> {
         while let Some((record, provider)) = self.first_stale_record(id) {
             if let Some(provider) = provider {
-                self.0.change_record(id, &provider, Action::Cleanup, &record).await?;
+                self.leader.change_record(id, &provider, Action::Cleanup, &record).await?;
             }
-            self.0.update(id, |c| c.stale_records.retain(|stale| *stale != record)).await?;
+            self.leader
+                .update(id, |stored| stored.stale_records.retain(|stale| *stale != record))
+                .await?;
         }
         Ok(())
     }
 
     fn first_stale_record(&self, id: &str) -> Option<(DnsChallengeRecord, Option<Provider>)> {
-        let view = self.0.store.view();
+        let view = self.leader.store.view();
         let record = view.get::<Certificate>(id)?.stale_records.first()?;
         Some((record.clone(), Provider::find(view.cluster()?, &record.provider)))
     }

@@ -8,34 +8,58 @@ use swarm_api::route::effective_routes;
 use swarm_api::{CertificateIssuer, HttpRoute, IssuedCertificate, Secret, Service};
 use swarm_raft_store::{Transaction, View};
 
-use super::source::{SecretPair, acme_obstacle};
+use super::source::{AcmeObstacle, SecretError, SecretPair, acme_obstacle};
 
 /// Maximum number of certificates that one transaction may add, because verifying an RSA key takes milliseconds.
 const MAX_LOADED: usize = 100;
 
+/// Reason why a route cannot get its certificate.
+#[derive(Debug, thiserror::Error)]
+enum RouteError {
+    #[error(transparent)]
+    Acme(#[from] AcmeObstacle),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("one request can add at most {MAX_LOADED} certificates")]
+    TooManyCertificates,
+}
+
 /// Checks the routes that `tx` adds or changes, and the routes whose secret it replaces.
 pub(crate) fn check_writes(tx: &Transaction, now: i64) -> Result<(), ApiError> {
     let mut checker = Checker { view: tx.view(), now, loaded: BTreeMap::new() };
+
     for (before, after) in tx.changes::<Service>() {
         let Some(service) = after else { continue };
-        let existing = before.map_or(&[][..], effective_routes);
-        let is_new = |route: &&HttpRoute| {
-            !existing
+        let old_routes = before.map_or(&[][..], effective_routes);
+        for route in service.spec.iter().flat_map(|spec| &spec.routes) {
+            let is_unchanged = old_routes
                 .iter()
-                .any(|old| old.host == route.host && old.certificate == route.certificate)
-        };
-        let routes = service.spec.iter().flat_map(|spec| &spec.routes);
-        for route in routes.filter(|route| route.certificate.is_some()).filter(is_new) {
-            checker.check(service, route)?;
+                .any(|old| old.host == route.host && old.certificate == route.certificate);
+            if route.certificate.is_some() && !is_unchanged {
+                checker.check(service, route)?;
+            }
         }
     }
-    let created = tx.changes::<Secret>().filter(|(before, _)| before.is_none());
-    let names: Vec<&str> = created.filter_map(|(_, after)| after).map(Secret::name).collect();
-    for service in tx.view().all::<Service>().take_while(|_| !names.is_empty()) {
+
+    // The update of a secret creates another one with the same name.
+    let mut created_secrets: Vec<&str> = Vec::new();
+    for change in tx.changes::<Secret>() {
+        if let (None, Some(secret)) = change {
+            created_secrets.push(secret.name());
+        }
+    }
+    if created_secrets.is_empty() {
+        return Ok(());
+    }
+
+    for service in tx.view().all::<Service>() {
         for route in effective_routes(service) {
-            // Separate secrets are replaced one after the other, so they may temporarily not match.
-            let source = route.certificate.as_ref().filter(|c| c.key_secret.is_empty());
-            if source.is_some_and(|source| names.contains(&source.secret.as_str())) {
+            // If the chain and the key are in separate secrets, they are replaced one after the
+            // other, and do not match in between. Such routes are not checked.
+            if let Some(source) = &route.certificate
+                && source.key_secret.is_empty()
+                && created_secrets.contains(&source.secret.as_str())
+            {
                 checker.check(service, route)?;
             }
         }
@@ -58,27 +82,27 @@ impl Checker<'_> {
         })
     }
 
-    fn check_route(&mut self, route: &HttpRoute) -> Result<(), String> {
-        let Some((source, cluster)) = route.certificate.as_ref().zip(self.view.cluster()) else {
-            return Ok(());
-        };
+    fn check_route(&mut self, route: &HttpRoute) -> Result<(), RouteError> {
+        let Some(source) = &route.certificate else { return Ok(()) };
+        let Some(cluster) = self.view.cluster() else { return Ok(()) };
+
         match source.issuer() {
             CertificateIssuer::Auto | CertificateIssuer::Cluster => Ok(()),
-            CertificateIssuer::Acme => {
-                acme_obstacle(cluster, &route.host).map_or(Ok(()), |reason| Err(reason.into()))
-            }
+            CertificateIssuer::Acme => match acme_obstacle(cluster, &route.host) {
+                Some(obstacle) => Err(obstacle.into()),
+                None => Ok(()),
+            },
             CertificateIssuer::Secret => {
                 let secrets = SecretPair::find(self.view, source)?;
                 let origin = secrets.origin();
                 if !self.loaded.contains_key(&origin) {
                     if self.loaded.len() >= MAX_LOADED {
-                        return Err(format!(
-                            "one request can add at most {MAX_LOADED} certificates"
-                        ));
+                        return Err(RouteError::TooManyCertificates);
                     }
                     self.loaded.insert(origin.clone(), secrets.load()?);
                 }
-                secrets.check(&self.loaded[&origin], &route.host, self.now)
+
+                Ok(secrets.check(&self.loaded[&origin], &route.host, self.now)?)
             }
         }
     }

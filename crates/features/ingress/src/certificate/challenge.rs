@@ -4,12 +4,12 @@ use swarm_acme::dns::{self, Action, Cloudflare, Rfc2136};
 use swarm_acme::{AcmeError, Challenge};
 use swarm_api::dns_provider::Kind;
 use swarm_api::{
-    AcmeAccount, AcmeChallenge, AcmeOrder, Certificate, CertificateProblem, ChallengeAssignment,
-    Cluster, DnsChallengeRecord, DnsProvider,
+    AcmeAccount, AcmeChallenge, Certificate, CertificateProblem, ChallengeAssignment, Cluster,
+    DnsChallengeRecord, DnsProvider,
 };
 use swarm_controller::clock::Clock;
 use swarm_dispatcher::Dispatcher;
-use swarm_raft_store::{Store, StoreError, Transaction};
+use swarm_raft_store::{Store, StoreError};
 
 use super::{hook, schedule};
 
@@ -39,7 +39,8 @@ pub(super) struct Settings {
 impl Provider {
     /// Returns the provider of exactly `domain`.
     pub fn find(cluster: &Cluster, domain: &str) -> Option<Self> {
-        let settings = cluster.dns_providers().iter().find(|p| p.domain == domain)?.clone();
+        let settings =
+            cluster.dns_providers().iter().find(|provider| provider.domain == domain)?.clone();
         let keys = cluster.keys.as_ref()?.certificates.as_ref()?;
         Some(Self { settings, secret: keys.dns_credentials.get(domain)?.clone() })
     }
@@ -49,8 +50,11 @@ impl Provider {
             "" => format!("_acme-challenge.{}", host.trim_start_matches("*.")),
             alias => alias.to_owned(),
         };
-        let (provider, value) = (self.settings.domain.clone(), challenge.dns_value.clone());
-        DnsChallengeRecord { provider, name, value }
+        DnsChallengeRecord {
+            provider: self.settings.domain.clone(),
+            name,
+            value: challenge.dns_value.clone(),
+        }
     }
 }
 
@@ -86,19 +90,20 @@ impl Leader<'_> {
         id: &str,
         change: impl Fn(&mut Certificate) + Send + Sync,
     ) -> Result<(), StoreError> {
-        let write = |tx: &mut Transaction| {
+        let write = self.store.transact(self.clock.now_nanos(), |tx| {
             let Some(stored) = tx.view().get::<Certificate>(id) else { return Ok(()) };
             let mut certificate = stored.clone();
             change(&mut certificate);
             if certificate == *stored {
                 return Ok(());
             }
+
             if certificate.order.is_none() && certificate.stale_records.is_empty() {
                 hook::remove_job(tx, id)?;
             }
             tx.update(certificate)
-        };
-        self.store.transact(self.clock.now_nanos(), write).await
+        });
+        write.await
     }
 
     /// Stores the response to `challenge` in the order, and waits until the ACME server can observe it.
@@ -108,30 +113,43 @@ impl Leader<'_> {
         settings: &Settings,
         challenge: &Challenge,
     ) -> Result<(), AcmeError> {
-        let (id, host, kind) = (certificate.id.as_str(), certificate.host(), settings.challenge());
-        let record = settings.provider.as_ref().map(|provider| provider.record(host, challenge));
-        let response = match record {
-            Some(_) => None,
-            None => Some(proxy_response(certificate, kind, challenge)?),
-        };
-        let store = |certificate: &mut Certificate| {
-            if schedule::uses_acme(certificate) && certificate.order.is_some() {
-                schedule::withdraw_response(certificate);
-                certificate.stale_records.retain(|stale| Some(stale) != record.as_ref());
-                let (response, record) = (response.clone(), record.clone());
-                let with_response =
-                    |order| AcmeOrder { challenge: kind.into(), response, record, ..order };
-                certificate.order = certificate.order.take().map(with_response);
+        let id = certificate.id.as_str();
+        let kind = settings.challenge();
+
+        // The response is either a DNS record, or is served by the proxies.
+        let mut record = None;
+        let mut response = None;
+        match &settings.provider {
+            Some(provider) => record = Some(provider.record(certificate.host(), challenge)),
+            None => response = Some(proxy_response(certificate, kind, challenge)?),
+        }
+
+        let update = self.update(id, |stored| {
+            if !schedule::uses_acme(stored) || stored.order.is_none() {
+                return;
             }
-        };
-        self.update(id, store).await?;
-        match settings.provider.as_ref().zip(record.as_ref()) {
-            Some((provider, record)) => {
-                self.change_record(id, provider, Action::Present, record).await?;
-                dns::wait_for_record(&provider.settings, record).await
+
+            // A resumed order publishes the same record again, which must not be deleted as stale.
+            schedule::withdraw_response(stored);
+            stored.stale_records.retain(|stale| Some(stale) != record.as_ref());
+
+            if let Some(order) = &mut stored.order {
+                order.set_challenge(kind);
+                order.response.clone_from(&response);
+                order.record.clone_from(&record);
             }
-            None if self.dispatcher.publish_challenges().await => Ok(()),
-            None => Err(AcmeError::new(CertificateProblem::Proxy, "no node runs the HTTP proxy")),
+        });
+        update.await?;
+
+        if let Some(provider) = &settings.provider
+            && let Some(record) = &record
+        {
+            self.change_record(id, provider, Action::Present, record).await?;
+            dns::wait_for_record(&provider.settings, record).await
+        } else if self.dispatcher.publish_challenges().await {
+            Ok(())
+        } else {
+            Err(AcmeError::new(CertificateProblem::Proxy, "no node runs the HTTP proxy"))
         }
     }
 
@@ -159,13 +177,18 @@ impl Leader<'_> {
     }
 }
 
+/// Returns what the proxies serve for an HTTP-01 or TLS-ALPN-01 challenge.
 fn proxy_response(
     certificate: &Certificate,
     kind: AcmeChallenge,
     challenge: &Challenge,
 ) -> Result<ChallengeAssignment, AcmeError> {
-    let (id, host) = (certificate.id.clone(), certificate.host().to_owned());
-    let mut response = ChallengeAssignment { id, host, ..ChallengeAssignment::default() };
+    let mut response = ChallengeAssignment {
+        id: certificate.id.clone(),
+        host: certificate.host().to_owned(),
+        ..ChallengeAssignment::default()
+    };
+
     if kind == AcmeChallenge::TlsAlpn {
         let pair = swarm_ca::http::tls_alpn_certificate(&response.host, &challenge.digest);
         (response.certificate_pem, response.key_pem) = pair.map_err(internal)?;
@@ -173,6 +196,7 @@ fn proxy_response(
         response.token.clone_from(&challenge.token);
         response.key_authorization.clone_from(&challenge.key_authorization);
     }
+
     Ok(response)
 }
 

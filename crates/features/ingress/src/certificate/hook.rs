@@ -10,7 +10,7 @@ use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
 use swarm_api::{
     Annotations, CertificateProblem, DnsChallengeRecord, ReplicatedJobMode, RestartCondition,
-    RunState, Service, ServiceSpec, Task, duration, id,
+    RunState, Service, ServiceSpec, duration, id,
 };
 use swarm_controller::changes::{affects, wait_for_change};
 use swarm_controller::clock::Clock;
@@ -30,18 +30,40 @@ pub(super) struct Call<'a> {
     pub record: &'a DnsChallengeRecord,
 }
 
+/// Reason why the job did not change the record.
+#[derive(Debug, thiserror::Error)]
+enum HookError {
+    #[error(transparent)]
+    CreateJob(ApiError),
+    #[error(transparent)]
+    RemoveJob(StoreError),
+    #[error("the job was removed")]
+    JobRemoved,
+    #[error("{reason}; see `swarmctl service logs {job}`")]
+    JobFailed { job: String, reason: String },
+    #[error("the job did not finish in {}", duration::format(TIMEOUT))]
+    TimedOut,
+}
+
 /// Runs the job and waits for its result. Replaces the job that an earlier attempt left behind.
 pub(super) async fn run(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), AcmeError> {
-    let failed = |reason: String| {
-        AcmeError::new(CertificateProblem::DnsProvider, format!("hook {}: {reason}", call.service))
-    };
-    let (job_id, now, mut commits) = (id::random_id(), clock.now_nanos(), store.subscribe());
+    run_job(store, clock, call).await.map_err(|error| {
+        AcmeError::new(CertificateProblem::DnsProvider, format!("hook {}: {error}", call.service))
+    })
+}
+
+async fn run_job(store: &Store, clock: &Clock, call: &Call<'_>) -> Result<(), HookError> {
+    let job_id = id::random_id();
+    let now = clock.now_nanos();
+    let mut commits = store.subscribe();
+
     let create = store.transact(now, |tx| {
         remove_job(tx, call.certificate_id)?;
         let job = new_job(tx.view().resolve::<Service>(call.service)?, &job_id, call, now);
         Ok::<_, ApiError>(tx.create(job)?)
     });
-    create.await.map_err(|error| failed(error.to_string()))?;
+    create.await.map_err(HookError::CreateJob)?;
+
     let wait = async {
         loop {
             let current = outcome(&store.view(), &job_id);
@@ -51,21 +73,29 @@ pub(super) async fn run(store: &Store, clock: &Clock, call: &Call<'_>) -> Result
             }
         }
     };
-    let outcome = tokio::time::timeout(TIMEOUT, wait).await;
-    if let Ok(Err(reason)) = outcome {
-        return Err(failed(reason));
-    }
+    let result = match tokio::time::timeout(TIMEOUT, wait).await {
+        Ok(Ok(())) => Ok(()),
+        // A failed job is kept for its logs.
+        Ok(Err(error)) => return Err(error),
+        Err(_) => Err(HookError::TimedOut),
+    };
+
     let remove = store.transact(clock.now_nanos(), |tx| remove_job(tx, call.certificate_id));
-    remove.await.map_err(|error| failed(error.to_string()))?;
-    let timed_out = |_| failed(format!("the job did not finish in {}", duration::format(TIMEOUT)));
-    outcome.map(drop).map_err(timed_out)
+    remove.await.map_err(HookError::RemoveJob)?;
+    result
 }
 
 /// Removes the job of a certificate, if it exists.
 pub(super) fn remove_job(tx: &mut Transaction, certificate_id: &str) -> Result<(), StoreError> {
-    let job = tx.view().by_name::<Service>(&job_name(certificate_id));
-    let job = job.filter(|job| job.labels().is_some_and(|l| l.contains_key(CERTIFICATE_LABEL)));
-    job.map(|job| job.id.clone()).map_or(Ok(()), |id| tx.remove::<Service>(&id))
+    let Some(job) = tx.view().by_name::<Service>(&job_name(certificate_id)) else { return Ok(()) };
+
+    // A user's service can have the same name.
+    if !job.labels().is_some_and(|labels| labels.contains_key(CERTIFICATE_LABEL)) {
+        return Ok(());
+    }
+
+    let id = job.id.clone();
+    tx.remove::<Service>(&id)
 }
 
 fn job_name(certificate_id: &str) -> String {
@@ -76,18 +106,22 @@ fn job_name(certificate_id: &str) -> String {
 fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
     let mut task = template.task_spec().cloned().unwrap_or_default();
     task.restart.get_or_insert_default().set_condition(RestartCondition::None);
+
     let action = match call.action {
         Action::Present => "present",
         Action::Cleanup => "cleanup",
     };
+    let variables = [
+        ("ACME_ACTION", action),
+        ("ACME_RECORD", call.record.name.as_str()),
+        ("ACME_VALUE", call.record.value.as_str()),
+    ];
     let env = &mut task.container.get_or_insert_default().env;
-    let DnsChallengeRecord { name, value, .. } = call.record;
-    for (key, value) in
-        [("ACME_ACTION", action), ("ACME_RECORD", name.as_str()), ("ACME_VALUE", value.as_str())]
-    {
+    for (key, value) in variables {
         env.retain(|entry| entry.split('=').next() != Some(key));
         env.push(format!("{key}={value}"));
     }
+
     let labels = [(CERTIFICATE_LABEL.to_owned(), call.certificate_id.to_owned())].into();
     let mut spec = ServiceSpec {
         annotations: Some(Annotations { name: job_name(call.certificate_id), labels }),
@@ -99,6 +133,7 @@ fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
         ..ServiceSpec::default()
     };
     spec.fill_defaults();
+
     let mut service = Service {
         id: id.to_owned(),
         spec: Some(spec),
@@ -113,18 +148,21 @@ fn new_job(template: &Service, id: &str, call: &Call<'_>, now: i64) -> Service {
 }
 
 /// Returns the result of the job, or `None` while it runs.
-fn outcome(view: &View, job_id: &str) -> Option<Result<(), String>> {
+fn outcome(view: &View, job_id: &str) -> Option<Result<(), HookError>> {
     let Some(job) = view.get::<Service>(job_id) else {
-        return Some(Err("the job was removed".into()));
+        return Some(Err(HookError::JobRemoved));
     };
+
     let run = job.latest_run()?;
     match run.state() {
         RunState::Active => None,
         RunState::Complete => Some(Ok(())),
         RunState::Failed | RunState::Replaced => {
-            let task = view.tasks_by_service(job_id).find(|task| task.has_failed());
-            let reason = task.map_or_else(|| run.message.clone(), Task::describe_failure);
-            Some(Err(format!("{reason}; see `swarmctl service logs {}`", job.name())))
+            let reason = match view.tasks_by_service(job_id).find(|task| task.has_failed()) {
+                Some(task) => task.describe_failure(),
+                None => run.message.clone(),
+            };
+            Some(Err(HookError::JobFailed { job: job.name().to_owned(), reason }))
         }
     }
 }

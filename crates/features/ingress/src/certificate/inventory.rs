@@ -8,8 +8,8 @@ use swarm_api::object::Stored;
 use swarm_api::route::effective_routes;
 use swarm_api::time::{from_nanos, nanos, to_nanos, unix_nanos};
 use swarm_api::{
-    Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
-    RouteCertificate, Secret, Service, id,
+    Annotations, Certificate, CertificateIssuer, CertificateProblem, Cluster, RouteCertificate,
+    Secret, Service, id,
 };
 use swarm_ca::CaError;
 use swarm_ca::http::HttpAuthority;
@@ -19,7 +19,7 @@ use swarm_controller::{Controller, JobError, Jobs, Next};
 use swarm_identity::http_authority;
 use swarm_raft_store::{Action, Change, Store, StoreError, Transaction, View};
 
-use super::source::{self, SecretPair};
+use super::source::{self, SecretError, SecretPair};
 use super::{hook, schedule};
 
 /// Time for which an ACME certificate is kept without a route, so that a redeployment does not order it again.
@@ -82,6 +82,8 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
     let Some(cluster) = view.cluster() else {
         return Ok(false);
     };
+
+    // The first pass of a cluster only creates the CA.
     let Some(authority) = http_authority::authority(cluster) else {
         let create = store.transact(unix_nanos(now), |tx| {
             let Some(mut cluster) = tx.view().cluster().cloned() else { return Ok(false) };
@@ -91,12 +93,17 @@ pub(super) async fn pass(store: &Store, now: SystemTime) -> Result<bool, ApiErro
         });
         return create.await;
     };
+
     let planned = tokio::task::spawn_blocking(move || plan(&view, &authority, now)).await;
     let writes = planned.map_err(internal)?.map_err(internal)?;
-    if !writes.is_empty() {
-        store.transact(unix_nanos(now), |tx| writes.iter().try_for_each(|w| apply(tx, w))).await?;
+    if writes.is_empty() {
+        return Ok(false);
     }
-    Ok(!writes.is_empty())
+
+    store
+        .transact(unix_nanos(now), |tx| writes.iter().try_for_each(|write| apply(tx, write)))
+        .await?;
+    Ok(true)
 }
 
 fn internal(error: impl ToString) -> ApiError {
@@ -104,13 +111,12 @@ fn internal(error: impl ToString) -> ApiError {
 }
 
 fn apply(tx: &mut Transaction, write: &Write) -> Result<(), StoreError> {
-    let stored_version = |id: &str| tx.view().get::<Certificate>(id).map(Certificate::version);
     match write {
         Write::Put(new) if new.meta.is_none() => tx.create(Certificate::clone(new)),
-        Write::Put(new) if stored_version(&new.id) == Some(new.version()) => {
+        Write::Put(new) if has_version(tx, &new.id, new.version()) => {
             tx.update(Certificate::clone(new))
         }
-        Write::Remove { id, version } if stored_version(id) == Some(*version) => {
+        Write::Remove { id, version } if has_version(tx, id, *version) => {
             hook::remove_job(tx, id)?;
             tx.remove::<Certificate>(id)
         }
@@ -118,14 +124,22 @@ fn apply(tx: &mut Transaction, write: &Write) -> Result<(), StoreError> {
     }
 }
 
+fn has_version(tx: &Transaction, id: &str, version: u64) -> bool {
+    tx.view().get::<Certificate>(id).is_some_and(|stored| stored.version() == version)
+}
+
+/// Returns up to `BATCH_SIZE` writes. Hosts with routes take precedence over unused certificates.
 fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<Write>, CaError> {
     let Some(cluster) = view.cluster() else { return Ok(Vec::new()) };
-    let (planner, requested) = (Planner { view, cluster, authority, now }, source::requested(view));
+    let planner = Planner { view, cluster, authority, now };
+    let requested = source::requested(view);
+
     let mut writes = Vec::new();
     for (host, selected) in &requested {
         let stored = view.by_name::<Certificate>(name(host));
         let mut certificate = stored.cloned().unwrap_or_else(|| new_certificate(host));
         planner.update(&mut certificate, *selected)?;
+
         if stored != Some(&certificate) {
             writes.push(Write::Put(Box::new(certificate)));
         }
@@ -133,8 +147,11 @@ fn plan(view: &View, authority: &HttpAuthority, now: SystemTime) -> Result<Vec<W
             return Ok(writes);
         }
     }
-    let unused = view.all::<Certificate>().filter(|c| !requested.contains_key(c.host()));
-    writes.extend(retire(unused.collect(), unix_nanos(now)).take(BATCH_SIZE - writes.len()));
+
+    let unused =
+        view.all::<Certificate>().filter(|certificate| !requested.contains_key(certificate.host()));
+    let remaining = BATCH_SIZE - writes.len();
+    writes.extend(retire(unused.collect(), unix_nanos(now)).take(remaining));
     Ok(writes)
 }
 
@@ -145,28 +162,46 @@ fn new_certificate(host: &str) -> Certificate {
 
 /// Returns the writes that mark or remove the certificates without a route.
 fn retire(mut unused: Vec<&Certificate>, now: i64) -> impl Iterator<Item = Write> {
-    let since = move |c: &Certificate| c.unused_since.as_ref().map_or(now, to_nanos);
-    let is_issued =
-        |c: &Certificate| c.current.iter().any(|issued| issued.issuer() == CertificateIssuer::Acme);
-    unused.sort_by_key(|c| std::cmp::Reverse((is_issued(c), since(c))));
+    // The certificates that are most worth keeping come first.
+    unused.sort_by_key(|certificate| {
+        std::cmp::Reverse((is_issued_by_acme(certificate), unused_since(certificate, now)))
+    });
+
     unused.into_iter().enumerate().filter_map(move |(rank, certificate)| {
-        // The backoff of a host that never got a certificate is retained too.
-        let has_acme_state = certificate.issuer() == CertificateIssuer::Acme
-            || is_issued(certificate)
-            || certificate.failure.iter().any(|failure| failure.retry_at.is_some())
-            || !certificate.stale_records.is_empty();
-        if !has_acme_state || rank >= MAX_UNUSED || now - since(certificate) >= nanos(RETENTION) {
-            let (id, version) = (certificate.id.clone(), certificate.version());
-            return Some(Write::Remove { id, version });
+        let is_outdated = now - unused_since(certificate, now) >= nanos(RETENTION);
+        if !has_acme_state(certificate) || rank >= MAX_UNUSED || is_outdated {
+            Some(Write::Remove { id: certificate.id.clone(), version: certificate.version() })
+        } else if certificate.unused_since.is_none() {
+            Some(Write::Put(Box::new(marked_unused(certificate, now))))
+        } else {
+            None
         }
-        certificate.unused_since.is_none().then(|| {
-            let mut marked = certificate.clone();
-            marked.unused_since = Some(from_nanos(now));
-            marked.current.take_if(|current| current.issuer() == CertificateIssuer::Secret);
-            schedule::withdraw_response(&mut marked);
-            Write::Put(Box::new(marked))
-        })
     })
+}
+
+fn unused_since(certificate: &Certificate, now: i64) -> i64 {
+    certificate.unused_since.as_ref().map_or(now, to_nanos)
+}
+
+fn is_issued_by_acme(certificate: &Certificate) -> bool {
+    certificate.current.as_ref().is_some_and(|issued| issued.issuer() == CertificateIssuer::Acme)
+}
+
+/// Returns whether the object has state that a new one would lack. That includes the backoff of a
+/// host that never got a certificate.
+fn has_acme_state(certificate: &Certificate) -> bool {
+    certificate.issuer() == CertificateIssuer::Acme
+        || is_issued_by_acme(certificate)
+        || certificate.failure.as_ref().is_some_and(|failure| failure.retry_at.is_some())
+        || !certificate.stale_records.is_empty()
+}
+
+fn marked_unused(certificate: &Certificate, now: i64) -> Certificate {
+    let mut marked = certificate.clone();
+    marked.unused_since = Some(from_nanos(now));
+    marked.current.take_if(|current| current.issuer() == CertificateIssuer::Secret);
+    schedule::withdraw_response(&mut marked);
+    marked
 }
 
 struct Planner<'a> {
@@ -183,28 +218,38 @@ impl Planner<'_> {
         certificate: &mut Certificate,
         selected: Option<&RouteCertificate>,
     ) -> Result<(), CaError> {
-        let (host, now) = (certificate.host().to_owned(), unix_nanos(self.now));
+        let host = certificate.host().to_owned();
+        let now = unix_nanos(self.now);
+
         let source = selected.cloned().unwrap_or_else(|| source::automatic(self.cluster, &host));
         let issuer = source.issuer();
         if issuer != certificate.issuer() {
             certificate.renewal_requested = false;
             schedule::end_order(certificate);
         }
+
         let problem = match issuer {
             CertificateIssuer::Secret => {
                 let loaded = self.load_secret(certificate, &source);
-                loaded.err().map(|message| (CertificateProblem::Secret, message))
+                loaded.err().map(|error| (CertificateProblem::Secret, error.to_string()))
             }
             CertificateIssuer::Acme => source::acme_obstacle(self.cluster, &host)
-                .map(|message| (CertificateProblem::Settings, message.to_owned())),
+                .map(|obstacle| (CertificateProblem::Settings, obstacle.to_string())),
             CertificateIssuer::Auto | CertificateIssuer::Cluster => None,
         };
         set_problem(certificate, problem, now);
-        (certificate.source, certificate.unused_since) = (Some(source), None);
+        certificate.source = Some(source);
+        certificate.unused_since = None;
+
         if needs_cluster_certificate(certificate, selected.is_some(), now) {
             let issued = self.authority.issue(&host, self.now)?;
             certificate.current = Some(schedule::with_renewal_time(issued, now));
-            certificate.renewal_requested &= issuer != CertificateIssuer::Cluster;
+
+            // For another issuer, this certificate is only a substitute, and the request remains
+            // open.
+            if issuer == CertificateIssuer::Cluster {
+                certificate.renewal_requested = false;
+            }
         }
         Ok(())
     }
@@ -214,7 +259,7 @@ impl Planner<'_> {
         &self,
         certificate: &mut Certificate,
         source: &RouteCertificate,
-    ) -> Result<(), String> {
+    ) -> Result<(), SecretError> {
         let secrets = SecretPair::find(self.view, source)?;
         if certificate.current.as_ref().is_none_or(|current| current.origin != secrets.origin()) {
             let loaded = secrets.load()?;
@@ -236,10 +281,12 @@ fn set_problem(
         certificate.failure.take_if(|failure| failure.retry_at.is_none());
         return;
     };
+
     let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at.as_ref());
     if problem == CertificateProblem::Secret && retry_at.is_some_and(|time| to_nanos(time) > now) {
         return;
     }
+
     let failure = schedule::new_failure(problem, &message, now);
     if certificate.failure.as_ref().is_none_or(|stored| stored.message != failure.message) {
         certificate.failure = Some(failure);
@@ -252,13 +299,15 @@ fn set_problem(
 fn needs_cluster_certificate(certificate: &Certificate, is_explicit: bool, now: i64) -> bool {
     let Some(current) = &certificate.current else { return true };
     let is_selected = certificate.issuer() == CertificateIssuer::Cluster;
-    let is_due = |current: &IssuedCertificate| current.renew_at.iter().all(|t| to_nanos(t) <= now);
     let is_requested = is_selected && certificate.renewal_requested;
+
     match current.issuer() {
         CertificateIssuer::Acme => {
             is_requested || (is_selected && (is_explicit || current.expiring_at() <= now))
         }
         CertificateIssuer::Secret => is_selected,
-        CertificateIssuer::Auto | CertificateIssuer::Cluster => is_requested || is_due(current),
+        CertificateIssuer::Auto | CertificateIssuer::Cluster => {
+            is_requested || current.renew_at.as_ref().is_none_or(|time| to_nanos(time) <= now)
+        }
     }
 }

@@ -8,12 +8,12 @@ use swarm_api::{
     AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
 };
 use swarm_ca::http::{covers, new_key, parse_certificate, renewal_id, signing_request};
+use swarm_controller::changes::{affects, wait_for_change};
 use swarm_throttle::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::challenge::{Leader, Settings, internal};
 use super::schedule;
-use swarm_controller::changes::{affects, wait_for_change};
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,12 +33,14 @@ impl Attempt<'_> {
     /// Returns the new certificate, or `None` if the settings or the routes changed in the meantime.
     pub async fn run(&self) -> Result<Option<IssuedCertificate>, AcmeError> {
         let client = Client::connect(&self.settings.account, &self.settings.account_key).await?;
+
         let stored = self.certificate.order.as_ref();
         let stored = stored.filter(|order| order.account_url == self.settings.account.url);
         let (order, key_pem) = match stored {
             Some(stored) => (client.order(&stored.url).await?, stored.key_pem.clone()),
             None => self.place(&client).await?,
         };
+
         // Unlike the placement, the remaining steps can be interrupted at any point.
         tokio::select! {
             biased;
@@ -49,12 +51,14 @@ impl Attempt<'_> {
 
     /// Places and stores an order. Returns it with the key of its certificate.
     async fn place(&self, client: &Client) -> Result<(Order, String), AcmeError> {
-        let (host, key_pem) = (self.certificate.host(), new_key().map_err(internal)?);
+        let host = self.certificate.host();
+        let key_pem = new_key().map_err(internal)?;
         let replaces =
             schedule::issued_by(self.certificate, &self.settings.account).and_then(id_of);
         let placed = client.place_order(host, replaces.as_ref()).await?;
         let url = placed.url().to_owned();
         tracing::info!(host, url, "placed an ACME order");
+
         let order = AcmeOrder {
             url,
             account_url: self.settings.account.url.clone(),
@@ -63,13 +67,14 @@ impl Attempt<'_> {
             challenge: self.settings.challenge().into(),
             ..AcmeOrder::default()
         };
-        let store = |certificate: &mut Certificate| {
-            if certificate.issuer() == CertificateIssuer::Acme {
-                schedule::end_order(certificate);
-                certificate.order = Some(order.clone());
+        let update = self.leader.update(&self.certificate.id, |stored| {
+            if stored.issuer() == CertificateIssuer::Acme {
+                schedule::end_order(stored);
+                stored.order = Some(order.clone());
             }
-        };
-        self.leader.update(&self.certificate.id, store).await?;
+        });
+        update.await?;
+
         Ok((placed, order.key_pem))
     }
 
@@ -79,8 +84,11 @@ impl Attempt<'_> {
         mut order: Order,
         key_pem: &str,
     ) -> Result<IssuedCertificate, AcmeError> {
-        let (host, kind) = (self.certificate.host(), self.settings.challenge());
-        let (mut step_started, mut interval) = (Instant::now(), MIN_POLL_INTERVAL);
+        let host = self.certificate.host();
+        let kind = self.settings.challenge();
+        let mut step_started = Instant::now();
+        let mut interval = MIN_POLL_INTERVAL;
+
         loop {
             match order.progress(kind).await? {
                 Progress::Issued(chain) => return self.accept(&chain, key_pem),
@@ -102,50 +110,58 @@ impl Attempt<'_> {
                     continue;
                 }
             }
-            (step_started, interval) = (Instant::now(), MIN_POLL_INTERVAL);
+
+            // The server starts to work on the step that was just requested.
+            step_started = Instant::now();
+            interval = MIN_POLL_INTERVAL;
             sleep(interval).await;
         }
     }
 
     /// Verifies the certificate that the server returned, because it replaces one that works.
     fn accept(&self, chain: &str, key_pem: &str) -> Result<IssuedCertificate, AcmeError> {
-        let unusable = |reason: String| {
-            let message = format!("the ACME server returned an unusable certificate: {reason}");
-            AcmeError::new(CertificateProblem::Server, message).ending_order()
-        };
-        let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes());
-        let parsed = parsed.map_err(|error| unusable(error.to_string()))?;
+        let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes()).map_err(unusable)?;
         let now = self.leader.clock.now_nanos();
         if !covers(&parsed, self.certificate.host()) || parsed.expires_at() <= now {
-            return Err(unusable("it has expired or is for another host".into()));
+            return Err(unusable("it has expired or is for another host"));
         }
-        let (issuer, origin) =
-            (CertificateIssuer::Acme, self.settings.account.directory_url.clone());
-        Ok(schedule::with_renewal_time(
-            IssuedCertificate { issuer: issuer.into(), origin, ..parsed },
-            now,
-        ))
+
+        let issued = IssuedCertificate {
+            issuer: CertificateIssuer::Acme.into(),
+            origin: self.settings.account.directory_url.clone(),
+            ..parsed
+        };
+        Ok(schedule::with_renewal_time(issued, now))
     }
 
     async fn wait_until_outdated(&self) {
         let mut commits = self.leader.store.subscribe();
         while self.is_current() {
-            wait_for_change(&mut commits, |c| affects::<Cluster>(c) || affects::<Certificate>(c))
-                .await;
+            wait_for_change(&mut commits, |change| {
+                affects::<Cluster>(change) || affects::<Certificate>(change)
+            })
+            .await;
         }
     }
 
+    /// Returns whether the order still exists and its settings are unchanged.
     fn is_current(&self) -> bool {
         let view = self.leader.store.view();
-        let settings = view.cluster().and_then(|c| Settings::find(c, self.certificate.host()));
+        let settings =
+            view.cluster().and_then(|cluster| Settings::find(cluster, self.certificate.host()));
         let stored = view.get::<Certificate>(&self.certificate.id);
         settings.as_ref() == Some(self.settings)
             && stored.is_some_and(|stored| schedule::uses_acme(stored) && stored.order.is_some())
     }
 }
 
+fn unusable(reason: impl std::fmt::Display) -> AcmeError {
+    let message = format!("the ACME server returned an unusable certificate: {reason}");
+    AcmeError::new(CertificateProblem::Server, message).ending_order()
+}
+
 /// Returns the ID that identifies a certificate to the ACME server.
 pub(super) fn id_of(certificate: &IssuedCertificate) -> Option<RenewalId> {
-    renewal_id(&certificate.chain_pem)
-        .map(|(authority, serial)| RenewalId::new(&authority, &serial))
+    let (authority, serial) = renewal_id(&certificate.chain_pem)?;
+    Some(RenewalId::new(&authority, &serial))
 }

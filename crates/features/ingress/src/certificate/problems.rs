@@ -59,20 +59,28 @@ struct Problem {
     /// Whether the next few attempts are likely to solve it.
     is_transient: bool,
     remedy: String,
+    /// Whether clients reject the certificate that is served.
     is_outage: bool,
 }
 
 /// Returns the problem of a certificate at `now`, if it has any.
 fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
-    let current = certificate.current.as_ref().filter(|_| certificate.unused_since.is_none())?;
-    let (expires_at, is_expired) = (from_nanos(current.expires_at()), current.expires_at() <= now);
-    let (key, expiry) = match is_expired {
-        true => ("expired", Some(format!("it expired at {expires_at}"))),
-        false if current.expiring_at() <= now => {
-            ("expiring", Some(format!("it expires at {expires_at}")))
-        }
-        false => ("failed", None),
+    if certificate.unused_since.is_some() {
+        return None;
+    }
+
+    let current = certificate.current.as_ref()?;
+    let expires_at = from_nanos(current.expires_at());
+    let is_expired = current.expires_at() <= now;
+    let (key, expiry) = if is_expired {
+        ("expired", Some(format!("it expired at {expires_at}")))
+    } else if current.expiring_at() <= now {
+        ("expiring", Some(format!("it expires at {expires_at}")))
+    } else {
+        ("failed", None)
     };
+
+    // Without a failure, only the expiry can be a problem.
     let Some(failure) = certificate.active_failure() else {
         let remedy = match certificate.issuer() {
             CertificateIssuer::Secret => CertificateProblem::Secret.remedy().to_owned(),
@@ -86,17 +94,20 @@ fn problem(certificate: &Certificate, now: i64) -> Option<Problem> {
             is_outage: is_expired,
         });
     };
+
     let is_untrusted = current.issuer() == CertificateIssuer::Cluster;
     let effect = match expiry {
         _ if is_untrusted => "a certificate of the cluster's CA is served instead".to_owned(),
         Some(expiry) => expiry,
         None => format!("the previous one is served until {expires_at}"),
     };
+
     let mut remedy = failure.problem().remedy().to_owned();
     if let Some(retry_at) = failure.retry_at {
         let retry_at = prost_types::Timestamp { nanos: 0, ..retry_at };
         remedy = format!("{remedy}; the next attempt is at {retry_at}");
     }
+
     let message = format!("issuance failed: {}; {effect}", failure.message);
     let is_transient = current.expiring_at() > now
         && matches!(failure.problem(), CertificateProblem::Server | CertificateProblem::Proxy)

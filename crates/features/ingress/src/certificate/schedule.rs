@@ -41,11 +41,16 @@ pub(super) fn issued_by<'a>(
 
 /// Returns the time at which an order must be placed or resumed.
 pub(super) fn order_due_at(certificate: &Certificate, account: &AcmeAccount) -> i64 {
-    let renew_at = issued_by(certificate, account).and_then(|current| current.renew_at);
     let is_wanted_now = certificate.renewal_requested || certificate.order.is_some();
+    let renew_at = if is_wanted_now {
+        None
+    } else {
+        issued_by(certificate, account).and_then(|current| current.renew_at)
+    };
     let retry_at = certificate.failure.as_ref().and_then(|failure| failure.retry_at);
-    let times = [renew_at.filter(|_| !is_wanted_now), retry_at];
-    times.iter().flatten().map(to_nanos).max().unwrap_or(0)
+
+    // The backoff of a failure also delays a requested renewal.
+    [renew_at, retry_at].iter().flatten().map(to_nanos).max().unwrap_or(0)
 }
 
 /// Returns a new certificate whose renewal is due after two thirds of its lifetime.
@@ -58,14 +63,19 @@ pub(super) fn with_renewal_time(issued: IssuedCertificate, now: i64) -> IssuedCe
 /// Returns the renewal time within the window that the server suggests. It is the same on every leader, and differs between
 /// certificates to spread the load. A time that is already within the window is kept, because a window can move with the clock.
 pub(super) fn time_in_window(current: &IssuedCertificate, window: RenewalWindow, now: i64) -> i64 {
-    let length = (window.end - window.start).unsigned_abs().max(1);
-    let offset = (id::stable_hash(&current.serial) % length).cast_signed();
-    let time = (window.start + offset).min(current.expiring_at());
     let scheduled = current.renew_at.as_ref().map_or(i64::MAX, to_nanos);
     if (window.start..window.end).contains(&scheduled) {
         return scheduled;
     }
-    time.max(scheduled.min(now + nanos(MIN_RENEWAL_INTERVAL)))
+
+    let length = (window.end - window.start).unsigned_abs().max(1);
+    let offset = (id::stable_hash(&current.serial) % length).cast_signed();
+    let suggested = (window.start + offset).min(current.expiring_at());
+
+    // If the server always suggests a window in the past, orders must not follow one another
+    // without a pause. A renewal that was already scheduled for an earlier time is not delayed.
+    let earliest = scheduled.min(now + nanos(MIN_RENEWAL_INTERVAL));
+    suggested.max(earliest)
 }
 
 /// Stores the result of an order.
@@ -81,17 +91,21 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
     if error.ends_order {
         end_order(certificate);
     }
+
     let earlier = certificate.failure.as_ref().map_or(0, |failure| failure.attempts);
     let attempts = earlier.saturating_add(1);
     let is_transient =
         matches!(error.problem, CertificateProblem::Server | CertificateProblem::Proxy);
-    let first =
+    let first_delay =
         if is_transient && !error.ends_order { MIN_TRANSIENT_DELAY } else { MIN_RETRY_DELAY };
-    let backoff = Backoff::new(first, MAX_RETRY_DELAY).with_factor(3).delay(attempts);
+    let backoff = Backoff::new(first_delay, MAX_RETRY_DELAY).with_factor(3).delay(attempts);
+
     let requested = match error.retry_after {
+        Some(requested) => requested.min(MAX_RETRY_AFTER),
         None if error.problem == CertificateProblem::RateLimited => RATE_LIMIT_DELAY,
-        requested => requested.unwrap_or_default().min(MAX_RETRY_AFTER),
+        None => Duration::ZERO,
     };
+
     certificate.failure = Some(CertificateFailure {
         attempts,
         retry_at: Some(from_nanos(now + nanos(backoff.max(requested)))),
@@ -103,6 +117,7 @@ pub(super) fn record_failure(certificate: &mut Certificate, error: &AcmeError, n
 pub(super) fn new_failure(problem: CertificateProblem, text: &str, now: i64) -> CertificateFailure {
     let mut message = sanitize::escape_single_line(text).into_owned();
     sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
+
     let failed_at = Some(from_nanos(now));
     CertificateFailure { problem: problem.into(), message, attempts: 1, failed_at, retry_at: None }
 }
@@ -117,6 +132,7 @@ pub(super) fn end_order(certificate: &mut Certificate) {
 pub(super) fn withdraw_response(certificate: &mut Certificate) {
     let Some(order) = &mut certificate.order else { return };
     order.response = None;
+
     let stale = &mut certificate.stale_records;
     stale.extend(order.record.take());
     stale.drain(..stale.len().saturating_sub(MAX_STALE_RECORDS));

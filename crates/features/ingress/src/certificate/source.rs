@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use prost_types::Timestamp;
 use swarm_api::certificate::{is_in_domain, is_required};
 use swarm_api::route::effective_routes;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_api::{CertificateIssuer, Cluster, IssuedCertificate, RouteCertificate, Secret, Service};
+use swarm_ca::CaError;
 use swarm_ca::http::{covers, parse_certificate};
 use swarm_raft_store::View;
 
@@ -17,8 +19,10 @@ const PRIVATE_DOMAINS: [&str; 10] =
 /// Returns the hosts that require a certificate, with the setting of their routes. `None` leaves the choice to the managers.
 pub(super) fn requested(view: &View) -> BTreeMap<&str, Option<&RouteCertificate>> {
     let mut hosts = BTreeMap::<&str, Option<&RouteCertificate>>::new();
-    for route in view.all::<Service>().flat_map(effective_routes).filter(|r| is_required(r)) {
-        let explicit = route.certificate.as_ref().filter(|c| c.issuer() != CertificateIssuer::Auto);
+    for route in view.all::<Service>().flat_map(effective_routes).filter(|route| is_required(route))
+    {
+        let explicit =
+            route.certificate.as_ref().filter(|source| source.issuer() != CertificateIssuer::Auto);
         let selected = hosts.entry(route.host.as_str()).or_default();
         *selected = selected.or(explicit);
     }
@@ -27,27 +31,66 @@ pub(super) fn requested(view: &View) -> BTreeMap<&str, Option<&RouteCertificate>
 
 /// Returns the source for a host whose routes do not select one.
 pub(super) fn automatic(cluster: &Cluster, host: &str) -> RouteCertificate {
-    let is_private = !host.contains('.') || PRIVATE_DOMAINS.iter().any(|d| is_in_domain(host, d));
+    let is_private =
+        !host.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| is_in_domain(host, domain));
     // A server with its own CA bundle is not a public CA.
     let has_private_ca = cluster.acme_account().is_some_and(|account| !account.ca_pem.is_empty());
     let is_eligible = acme_obstacle(cluster, host).is_none()
         && host.parse::<IpAddr>().is_err()
         && (has_private_ca || !is_private);
+
     let issuer = if is_eligible { CertificateIssuer::Acme } else { CertificateIssuer::Cluster };
     RouteCertificate { issuer: issuer.into(), ..RouteCertificate::default() }
 }
 
+/// Reason why no ACME order can be placed for a host.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum AcmeObstacle {
+    #[error("an ACME certificate requires a host")]
+    NoHost,
+    #[error("ACME is not enabled: run `swarmctl acme enable`")]
+    Disabled,
+    #[error("a wildcard certificate requires a DNS provider: run `swarmctl acme dns set`")]
+    NoDnsProvider,
+}
+
 /// Returns why no order can be placed for `host`, if that is the case.
-pub(super) fn acme_obstacle(cluster: &Cluster, host: &str) -> Option<&'static str> {
+pub(super) fn acme_obstacle(cluster: &Cluster, host: &str) -> Option<AcmeObstacle> {
     if host.is_empty() {
-        Some("an ACME certificate requires a host")
+        Some(AcmeObstacle::NoHost)
     } else if cluster.acme_account().is_none() {
-        Some("ACME is not enabled: run `swarmctl acme enable`")
+        Some(AcmeObstacle::Disabled)
     } else if host.starts_with('*') && cluster.dns_provider(host).is_none() {
-        Some("a wildcard certificate requires a DNS provider: run `swarmctl acme dns set`")
+        Some(AcmeObstacle::NoDnsProvider)
     } else {
         None
     }
+}
+
+/// Reason why the secrets of a route provide no usable certificate.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SecretError {
+    #[error("secret {0} not found")]
+    NotFound(String),
+    #[error("secret {secret}: {source}")]
+    Invalid { secret: String, source: CaError },
+    #[error("the certificate in secret {secret} {source}")]
+    Unacceptable { secret: String, source: Unacceptable },
+}
+
+/// Reason why clients would reject a well-formed certificate.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unacceptable {
+    #[error("has no subject alternative names")]
+    NoNames,
+    #[error("is valid for {name}, but not for {host}")]
+    OtherName { name: String, host: String },
+    #[error("is valid for {first} and {others} more, but not for {host}")]
+    OtherNames { first: String, others: usize, host: String },
+    #[error("expired at {0}")]
+    Expired(Timestamp),
+    #[error("is not valid until {0}")]
+    NotYetValid(Timestamp),
 }
 
 /// The secrets with a certificate chain and its key.
@@ -59,11 +102,13 @@ pub(super) struct SecretPair<'a> {
 
 impl<'a> SecretPair<'a> {
     /// Looks up the secrets of `source`.
-    pub fn find(view: &'a View, source: &'a RouteCertificate) -> Result<Self, String> {
-        let find =
-            |name: &str| view.by_name(name).ok_or_else(|| format!("secret {name} not found"));
-        let chain: &Secret = find(&source.secret)?;
-        let key = if source.key_secret.is_empty() { chain } else { find(&source.key_secret)? };
+    pub fn find(view: &'a View, source: &'a RouteCertificate) -> Result<Self, SecretError> {
+        let chain = find_secret(view, &source.secret)?;
+        let key = if source.key_secret.is_empty() {
+            chain
+        } else {
+            find_secret(view, &source.key_secret)?
+        };
         Ok(Self { chain, key, name: &source.secret })
     }
 
@@ -73,10 +118,10 @@ impl<'a> SecretPair<'a> {
     }
 
     /// Parses the certificate and verifies that the key belongs to it.
-    pub fn load(&self) -> Result<IssuedCertificate, String> {
-        let data = |secret: &'a Secret| secret.spec.as_ref().map_or(&[][..], |spec| &spec.data[..]);
-        let parsed = parse_certificate(data(self.chain), data(self.key));
-        let parsed = parsed.map_err(|error| format!("secret {}: {error}", self.name))?;
+    pub fn load(&self) -> Result<IssuedCertificate, SecretError> {
+        let parsed = parse_certificate(data_of(self.chain), data_of(self.key))
+            .map_err(|source| SecretError::Invalid { secret: self.name.to_owned(), source })?;
+
         Ok(IssuedCertificate {
             issuer: CertificateIssuer::Secret.into(),
             origin: self.origin(),
@@ -85,22 +130,36 @@ impl<'a> SecretPair<'a> {
     }
 
     /// Verifies that clients of `host` would accept the loaded certificate at `now`.
-    pub fn check(&self, loaded: &IssuedCertificate, host: &str, now: i64) -> Result<(), String> {
-        let problem = if !covers(loaded, host) {
+    pub fn check(
+        &self,
+        loaded: &IssuedCertificate,
+        host: &str,
+        now: i64,
+    ) -> Result<(), SecretError> {
+        let source = if !covers(loaded, host) {
+            let host = host.to_owned();
             match loaded.names.as_slice() {
-                [] => "has no subject alternative names".to_owned(),
-                [first] => format!("is valid for {first}, but not for {host}"),
+                [] => Unacceptable::NoNames,
+                [name] => Unacceptable::OtherName { name: name.clone(), host },
                 [first, others @ ..] => {
-                    format!("is valid for {first} and {} more, but not for {host}", others.len())
+                    Unacceptable::OtherNames { first: first.clone(), others: others.len(), host }
                 }
             }
         } else if loaded.expires_at() <= now {
-            format!("expired at {}", from_nanos(loaded.expires_at()))
+            Unacceptable::Expired(from_nanos(loaded.expires_at()))
         } else if let Some(start) = loaded.not_before.filter(|start| to_nanos(start) > now) {
-            format!("is not valid until {start}")
+            Unacceptable::NotYetValid(start)
         } else {
             return Ok(());
         };
-        Err(format!("the certificate in secret {} {problem}", self.name))
+        Err(SecretError::Unacceptable { secret: self.name.to_owned(), source })
     }
+}
+
+fn find_secret<'a>(view: &'a View, name: &str) -> Result<&'a Secret, SecretError> {
+    view.by_name(name).ok_or_else(|| SecretError::NotFound(name.to_owned()))
+}
+
+fn data_of(secret: &Secret) -> &[u8] {
+    secret.spec.as_ref().map_or(&[], |spec| &spec.data)
 }

@@ -2,7 +2,7 @@
 
 use swarm_access::error::ApiError;
 use swarm_api::object::Stored;
-use swarm_api::{Cluster, HttpSettings, Node, NodeRole, PortConfig, Service};
+use swarm_api::{Cluster, HttpSettings, Node, NodeRole, Placement, PortConfig, Service};
 use swarm_control::daemon_port::daemon_port_purpose;
 use swarm_orchestrator::http_port;
 use swarm_raft_store::{Transaction, View};
@@ -14,29 +14,20 @@ const REMEDY: &str = "'swarmctl update --http-port N --https-port N'";
 /// Rejects the conflicts that the transaction introduces. The proxy uses its ports only while a route exists.
 pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Result<(), ApiError> {
     let view = tx.view();
-    let is_routed = |service: &&Service| service.is_routed();
-    let Some(routed) = view.all::<Service>().find(is_routed) else { return Ok(()) };
-    let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
-    let count = |pick: fn(bool, bool) -> bool| {
-        let states =
-            tx.changes::<Service>().map(|(a, b)| (a.filter(is_routed), b.filter(is_routed)));
-        states.filter(|(before, after)| pick(before.is_some(), after.is_some())).count()
+    let Some(routed) = view.all::<Service>().find(|service| service.is_routed()) else {
+        return Ok(());
     };
-    let had_routes = count(|before, _| before) > 0
-        || view.all::<Service>().filter(is_routed).count() > count(|_, after| after);
-    let candidates: Vec<&Service> = if had_routes && !settings_changed {
-        let is_moved = |before: &Service, after: &Service| {
-            let placement = |s: &Service| s.task_spec().and_then(|task| task.placement.clone());
-            before.ports() != after.ports() || placement(before) != placement(after)
-        };
-        let changes = tx.changes::<Service>();
-        changes
-            .filter_map(|(old, new)| new.filter(|n| old.is_none_or(|o| is_moved(o, n))))
-            .collect()
+    let settings = view.cluster().map(Cluster::http_settings).unwrap_or_default();
+
+    // With the first route or with new settings, the proxy claims its ports, which any service or
+    // daemon may be using. Otherwise, only a changed service can introduce a conflict.
+    let candidates: Vec<&Service> = if had_routes(tx) && !settings_changed {
+        services_with_new_ports_or_placement(tx)
     } else {
         check_daemons(view, &settings)?;
         view.all().collect()
     };
+
     for service in candidates {
         if let Some(port) = http_port::find_conflict(view, &settings, service) {
             let message = format!(
@@ -49,6 +40,40 @@ pub fn check(tx: &Transaction, settings_changed: bool, locate: Locate<'_>) -> Re
         }
     }
     Ok(())
+}
+
+/// Returns whether any service had a route before the transaction.
+fn had_routes(tx: &Transaction) -> bool {
+    let mut changed_and_routed = 0;
+    for (before, after) in tx.changes::<Service>() {
+        if before.is_some_and(Service::is_routed) {
+            return true;
+        }
+        if after.is_some_and(Service::is_routed) {
+            changed_and_routed += 1;
+        }
+    }
+
+    // Any other service with a route is unchanged, so it had the route before.
+    let routed = tx.view().all::<Service>().filter(|service| service.is_routed()).count();
+    routed > changed_and_routed
+}
+
+fn services_with_new_ports_or_placement(tx: &Transaction) -> Vec<&Service> {
+    let mut services = Vec::new();
+    for (before, after) in tx.changes::<Service>() {
+        let Some(after) = after else { continue };
+        if before.is_none_or(|before| {
+            before.ports() != after.ports() || placement(before) != placement(after)
+        }) {
+            services.push(after);
+        }
+    }
+    services
+}
+
+fn placement(service: &Service) -> Option<&Placement> {
+    service.task_spec()?.placement.as_ref()
 }
 
 /// Only managers are checked, because workers are not trusted.

@@ -20,30 +20,27 @@ pub fn check(
     locate: Locate<'_>,
 ) -> Result<(), ApiError> {
     let resolver = LazyCell::new(|| AuthResolver::new(view.all::<Service>()));
+
     for &(before, service) in changed {
         let old_routes = before.map_or(&[][..], effective_routes);
         let is_from_labels = service.spec.as_ref().is_none_or(|spec| spec.routes.is_empty());
+
         for route in effective_routes(service) {
             let context = format!("service {}: route {}", service.name(), route.name());
             let in_context = |error: ApiError| error.at(&context).at(&locate(&service.id));
-            let same_host = || old_routes.iter().filter(|old| old.host == route.host);
-            // What an admin has set for a host remains available for that host.
-            let is_granted = |name: &str| {
-                same_host().any(|old| {
-                    old.secret_names().any(|other| other == name)
-                        && (users_secret(old) == Some(name)) == (users_secret(route) == Some(name))
-                })
-            };
+
             for name in route.secret_names() {
-                let client = client.filter(|_| !is_granted(name));
+                // If an admin has set a secret that the client cannot read, the client may still
+                // change the route. It is only checked for secrets that it adds.
+                let client = if is_in_use(old_routes, route, name) { None } else { client };
                 check_secret(client, view, route, name).map_err(in_context)?;
             }
-            // An unresolved target of a label is a warning, and an existing one must not block other changes.
-            let is_new = |address: &str| {
-                let mut old = same_host().filter_map(HttpRoute::forward_auth);
-                !is_from_labels && old.all(|old| old.address != address)
-            };
-            if let Some(auth) = route.forward_auth().filter(|auth| is_new(&auth.address))
+
+            // An unresolved target of a label is only a warning. Neither must a target that has
+            // disappeared since it was set block other changes of the service.
+            if let Some(auth) = route.forward_auth()
+                && !is_from_labels
+                && !has_auth_address(old_routes, &route.host, &auth.address)
                 && let Err(error) = resolver.resolve(service, &auth.address)
             {
                 return Err(in_context(ApiError::Invalid(format!("forward auth: {error}"))));
@@ -53,6 +50,25 @@ pub fn check(
     Ok(())
 }
 
+/// Returns whether one of `old_routes` uses the secret `name` for the host of `route`, and for the
+/// same purpose: either as the list of users or otherwise.
+fn is_in_use(old_routes: &[HttpRoute], route: &HttpRoute, name: &str) -> bool {
+    let is_for_users = users_secret(route) == Some(name);
+    old_routes.iter().any(|old| {
+        let was_for_users = users_secret(old) == Some(name);
+        old.host == route.host
+            && old.secret_names().any(|other| other == name)
+            && was_for_users == is_for_users
+    })
+}
+
+fn has_auth_address(routes: &[HttpRoute], host: &str, address: &str) -> bool {
+    routes.iter().any(|route| {
+        route.host == host && route.forward_auth().is_some_and(|auth| auth.address == address)
+    })
+}
+
+/// Returns the name of the secret with the users for basic authentication.
 fn users_secret(route: &HttpRoute) -> Option<&str> {
     Some(route.middleware.as_ref()?.basic_auth.as_ref()?.secret.as_str())
 }
@@ -63,10 +79,13 @@ fn check_secret(
     route: &HttpRoute,
     name: &str,
 ) -> Result<(), ApiError> {
-    let missing = || ApiError::Invalid(format!("secret not found: {name}"));
-    let secret = view.by_name::<Secret>(name).ok_or_else(missing)?;
+    let Some(secret) = view.by_name::<Secret>(name) else {
+        return Err(ApiError::Invalid(format!("secret not found: {name}")));
+    };
+
     // The errors below reveal properties of the data.
     check_readable(client, secret)?;
+
     if secret.spec.as_ref().is_some_and(|spec| !spec.template_driver.is_empty()) {
         let message = format!("secret {name} is a template, which only tasks can use");
         return Err(ApiError::Invalid(message));
@@ -84,21 +103,31 @@ fn check_users(secret: &Secret) -> Result<(), ApiError> {
 /// Rejects new data for a secret of a route if `client` may not change the route's service, or if the route uses it for basic
 /// authentication and it is invalid. Routes refer to secrets by name, so the transaction does not write their services.
 pub fn check_changed_secrets(client: Option<&ApiClient>, tx: &Transaction) -> Result<(), ApiError> {
-    // An update renames or removes the secret that had the name.
-    let replaced = tx.changes::<Secret>().filter_map(|(before, after)| {
-        before.map(Secret::name).filter(|name| after.map(Secret::name) != Some(*name))
-    });
-    for secret in replaced.filter_map(|name| tx.view().by_name::<Secret>(name)) {
-        let is_user = |service: &&Service| {
-            let mut names = effective_routes(service).iter().flat_map(HttpRoute::secret_names);
-            names.any(|name| name == secret.name())
-        };
-        let users: Vec<&Service> = tx.view().all::<Service>().filter(is_user).collect();
-        users.iter().try_for_each(|service| check_readable(client, *service))?;
-        let mut routes = users.into_iter().flat_map(effective_routes);
+    for (before, after) in tx.changes::<Secret>() {
+        // An update renames or removes the secret that had the name, and another one takes it.
+        let Some(name) = before.map(Secret::name) else { continue };
+        if after.map(Secret::name) == Some(name) {
+            continue;
+        }
+        let Some(secret) = tx.view().by_name::<Secret>(name) else { continue };
+
+        let services: Vec<&Service> = tx
+            .view()
+            .all::<Service>()
+            .filter(|service| routes_use_secret(service, secret.name()))
+            .collect();
+        for service in &services {
+            check_readable(client, *service)?;
+        }
+
+        let mut routes = services.into_iter().flat_map(effective_routes);
         if let Some(route) = routes.find(|route| users_secret(route) == Some(secret.name())) {
             check_users(secret).map_err(|error| error.at(&format!("route {}", route.name())))?;
         }
     }
     Ok(())
+}
+
+fn routes_use_secret(service: &Service, name: &str) -> bool {
+    effective_routes(service).iter().flat_map(HttpRoute::secret_names).any(|used| used == name)
 }

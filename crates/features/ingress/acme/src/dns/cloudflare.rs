@@ -50,7 +50,7 @@ struct NewRecord<'a> {
 }
 
 impl Cloudflare {
-    /// Creates a client.
+    /// Creates a client that authenticates with an API token.
     pub fn new(token: &str) -> Result<Self, AcmeError> {
         let client = transport::new_client(API_URL, "").map_err(failure)?;
         Ok(Self { client, api_url: API_URL.into(), token: token.into() })
@@ -62,10 +62,14 @@ impl Cloudflare {
         action: Action,
         record: &DnsChallengeRecord,
     ) -> Result<(), AcmeError> {
-        let path = format!("zones/{}/dns_records", self.find_zone(&record.name).await?);
+        let zone_id = self.find_zone(&record.name).await?;
+        let path = format!("zones/{zone_id}/dns_records");
+
+        // Records with the same name but another value are not ours, and must be preserved.
         let filter = [("type", "TXT"), ("name", record.name.as_str())];
         let mut stored: Vec<StoredRecord> = self.call(Method::GET, &path, &filter, None).await?;
         stored.retain(|stored| stored.content.trim_matches('"') == record.value);
+
         match action {
             Action::Present if stored.is_empty() => {
                 let content = format!("\"{}\"", record.value);
@@ -81,6 +85,7 @@ impl Cloudflare {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -95,9 +100,11 @@ impl Cloudflare {
             }
             candidate = parent;
         }
+
         Err(failure(format!("the token has no access to a zone that contains {name}")))
     }
 
+    /// Sends a request to the API, and returns the `result` field of the response.
     async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -109,17 +116,20 @@ impl Cloudflare {
         if !query.is_empty() {
             url.query_pairs_mut().extend_pairs(query);
         }
+
         let mut request = self.client.request(method, url);
         request = request.header(http::header::AUTHORIZATION, format!("Bearer {}", self.token));
         if let Some(body) = body {
             request = request.header(http::header::CONTENT_TYPE, "application/json").body(body);
         }
+
         let response = transport::send(request).await.map_err(failure)?;
         let reason = match serde_json::from_slice::<Envelope<T>>(response.body()) {
             Ok(Envelope { success: true, result: Some(result), .. }) => return Ok(result),
             Ok(Envelope { errors, .. }) => errors.into_iter().next().map(|error| error.message),
             Err(_) => None,
         };
+
         let reason = reason.unwrap_or_else(|| "unexpected response".into());
         let retry_after = swarm_http_client::retry_after(response.headers());
         Err(AcmeError { retry_after, ..failure(format!("{reason} ({})", response.status())) })

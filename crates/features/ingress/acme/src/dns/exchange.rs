@@ -22,6 +22,7 @@ pub(super) fn parse_name(name: &str) -> io::Result<Name> {
 /// Sends an encoded message over TCP and returns the encoded response.
 pub(super) async fn over_tcp(server: &str, request: &[u8]) -> io::Result<Vec<u8>> {
     let length = u16::try_from(request.len()).map_err(io::Error::other)?;
+
     let exchange = async {
         let mut stream = TcpStream::connect(server).await?;
         stream.write_all(&[&length.to_be_bytes()[..], request].concat()).await?;
@@ -29,6 +30,7 @@ pub(super) async fn over_tcp(server: &str, request: &[u8]) -> io::Result<Vec<u8>
         stream.read_exact(&mut response).await?;
         Ok::<_, io::Error>(response)
     };
+
     timeout(TCP_TIMEOUT, exchange).await?
 }
 
@@ -38,9 +40,11 @@ async fn over_udp(server: &str, request: &[u8]) -> io::Result<Vec<u8>> {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
+
     let socket = UdpSocket::bind(local).await?;
     socket.connect(address).await?;
     socket.send(request).await?;
+
     let mut response = vec![0; MAX_DATAGRAM_BYTES];
     let length = socket.recv(&mut response).await?;
     response.truncate(length);
@@ -53,6 +57,7 @@ pub(super) async fn query(server: &str, name: &Name, kind: RecordType) -> io::Re
     request.metadata.recursion_desired = true;
     request.add_query(Query::query(name.clone(), kind));
     let encoded = request.to_vec().map_err(io::Error::other)?;
+
     if let Ok(Ok(response)) = timeout(UDP_TIMEOUT, over_udp(server, &encoded)).await
         && let Ok(response) = Message::from_vec(&response)
         && response.metadata.id == request.metadata.id
@@ -60,6 +65,7 @@ pub(super) async fn query(server: &str, name: &Name, kind: RecordType) -> io::Re
     {
         return Ok(response);
     }
+
     Message::from_vec(&over_tcp(server, &encoded).await?).map_err(io::Error::other)
 }
 
@@ -68,14 +74,20 @@ pub(super) async fn find_zone(server: &str, name: &Name) -> io::Result<Name> {
     let mut candidate = name.clone();
     while !candidate.is_root() {
         let response = query(server, &candidate, RecordType::SOA).await?;
+
         // After a CNAME record, the SOA record is that of the target's zone.
-        let is_alias = response.answers.iter().any(|r| r.record_type() == RecordType::CNAME);
-        let mut records = response.answers.iter().chain(&response.authorities);
-        let soa = records.find(|r| r.record_type() == RecordType::SOA && r.name.zone_of(name));
-        if let Some(soa) = soa.filter(|_| !is_alias) {
-            return Ok(soa.name.clone());
+        let is_alias =
+            response.answers.iter().any(|record| record.record_type() == RecordType::CNAME);
+        if !is_alias {
+            for record in response.answers.iter().chain(&response.authorities) {
+                if record.record_type() == RecordType::SOA && record.name.zone_of(name) {
+                    return Ok(record.name.clone());
+                }
+            }
         }
+
         candidate = candidate.base_name();
     }
+
     Err(io::Error::other(format!("the server has no zone for {name}")))
 }

@@ -28,22 +28,28 @@ pub async fn wait_for_record(
     let timeout = provider.effective_propagation_timeout();
     let started = Instant::now();
     let mut intervals = POLL_BACKOFF.delays();
+
     loop {
         let Err(error) = check(&provider.resolvers, record).await else { return Ok(()) };
         if started.elapsed() >= timeout {
-            let (name, timeout) = (&record.name, duration::format(timeout));
+            let name = &record.name;
+            let timeout = duration::format(timeout);
             let message = format!("the TXT record {name} is not visible after {timeout}: {error}");
             return Err(AcmeError::new(CertificateProblem::Propagation, message));
         }
+
         sleep(intervals.next_delay()).await;
     }
 }
 
+/// Succeeds if every server has `record`.
 async fn check(resolvers: &[String], record: &DnsChallengeRecord) -> io::Result<()> {
     let name = parse_name(&record.name)?;
     let servers =
         if resolvers.is_empty() { name_servers(&name).await? } else { resolvers.to_vec() };
-    let checks: Vec<_> = servers.iter().map(|s| has_record(s, &name, &record.value)).collect();
+
+    let checks: Vec<_> =
+        servers.iter().map(|server| has_record(server, &name, &record.value)).collect();
     for (server, result) in servers.iter().zip(join_all(checks).await) {
         result.map_err(|error| io::Error::other(format!("{server}: {error}")))?;
     }
@@ -52,11 +58,15 @@ async fn check(resolvers: &[String], record: &DnsChallengeRecord) -> io::Result<
 
 async fn has_record(server: &str, name: &Name, value: &str) -> io::Result<()> {
     let response = query(server, name, RecordType::TXT).await?;
-    let is_match =
-        |data: &RData| matches!(data, RData::TXT(txt) if txt.txt_data.concat() == value.as_bytes());
-    if response.answers.iter().any(|record| is_match(&record.data)) {
-        return Ok(());
+    for record in &response.answers {
+        if let RData::TXT(txt) = &record.data
+            && txt.txt_data.concat() == value.as_bytes()
+        {
+            return Ok(());
+        }
     }
+
+    // Explain why the record is missing.
     let target = response.answers.iter().find_map(|record| match &record.data {
         RData::CNAME(target) => Some(&target.0),
         _ => None,
@@ -65,6 +75,7 @@ async fn has_record(server: &str, name: &Name, value: &str) -> io::Result<()> {
         let message = format!("the name is an alias of {target}, which requires --alias");
         return Err(io::Error::other(message));
     }
+
     Err(io::Error::other(match response.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => "no such record".to_owned(),
         code => format!("the server responded with \"{code}\""),
@@ -75,6 +86,7 @@ async fn has_record(server: &str, name: &Name, value: &str) -> io::Result<()> {
 async fn name_servers(name: &Name) -> io::Result<Vec<String>> {
     let config = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
     let mut error = io::Error::other("/etc/resolv.conf has no name server");
+
     for resolver in resolvers(&config) {
         match name_servers_from(&resolver, name).await {
             Ok(servers) => return Ok(servers),
@@ -87,21 +99,31 @@ async fn name_servers(name: &Name) -> io::Result<Vec<String>> {
 async fn name_servers_from(resolver: &str, name: &Name) -> io::Result<Vec<String>> {
     let zone = find_zone(resolver, name).await?;
     let response = query(resolver, &zone, RecordType::NS).await?;
+
     let servers = response.answers.iter().filter_map(|record| match &record.data {
         RData::NS(server) => Some(format!("{}:{DNS_PORT}", server.0.to_ascii())),
         _ => None,
     });
     let servers: Vec<String> = servers.take(MAX_NAME_SERVERS).collect();
+
     if servers.is_empty() {
         return Err(io::Error::other(format!("zone {zone} has no NS record")));
     }
     Ok(servers)
 }
 
+/// Returns the `nameserver` entries in the text of `resolv.conf` as `ADDRESS:53`.
 fn resolvers(config: &str) -> Vec<String> {
-    let addresses = config.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
-    let addresses = addresses.filter_map(|rest| rest.split_whitespace().next()?.parse().ok());
-    addresses.map(|address: IpAddr| SocketAddr::new(address, DNS_PORT).to_string()).collect()
+    let mut resolvers = Vec::new();
+    for line in config.lines() {
+        if let Some(rest) = line.trim().strip_prefix("nameserver")
+            && let Some(address) = rest.split_whitespace().next()
+            && let Ok(address) = address.parse::<IpAddr>()
+        {
+            resolvers.push(SocketAddr::new(address, DNS_PORT).to_string());
+        }
+    }
+    resolvers
 }
 
 #[cfg(test)]

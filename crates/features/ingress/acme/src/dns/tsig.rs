@@ -33,10 +33,12 @@ impl Key {
 
     /// Adds a signature for `unix_time` in seconds, and returns its MAC.
     pub fn sign(&self, request: &mut Message, unix_time: u64) -> io::Result<Vec<u8>> {
-        let (algorithm, id) = (self.algorithm.clone(), request.metadata.id);
+        let algorithm = self.algorithm.clone();
+        let id = request.metadata.id;
         let unsigned = TSIG::new(algorithm, unix_time, FUDGE, Vec::new(), id, None, Vec::new());
         let data = message_tbs(&*request, &unsigned, &self.name).map_err(io::Error::other)?;
         let mac = hmac::sign(&self.secret, &data).as_ref().to_vec();
+
         let record = make_tsig_record(self.name.clone(), unsigned.set_mac(mac.clone()));
         request.add_additional(record.into_record_of_rdata());
         Ok(mac)
@@ -49,10 +51,12 @@ impl Key {
             RData::TSIG(signature) => Some((&record.name, signature)),
             _ => None,
         });
-        let (name, signature) = signature.ok_or_else(|| {
+        let Some((name, signature)) = signature else {
             let code = response.metadata.response_code;
-            io::Error::other(format!("the response is not signed, and its code is \"{code}\""))
-        })?;
+            let message = format!("the response is not signed, and its code is \"{code}\"");
+            return Err(io::Error::other(message));
+        };
+
         if let Some(error) = &signature.error {
             return Err(io::Error::other(match error {
                 TsigError::BadKey => "the server does not know the TSIG key name or algorithm",
@@ -61,6 +65,7 @@ impl Key {
                 _ => "the server rejected the TSIG signature",
             }));
         }
+
         let data = signed_data(encoded, name, signature, request_mac).map_err(io::Error::other)?;
         hmac::verify(&self.secret, &data, &signature.mac)
             .map_err(|_| io::Error::other("the response has an invalid TSIG signature"))
@@ -74,15 +79,19 @@ fn signed_data(
     signature: &TSIG,
     request_mac: &[u8],
 ) -> Result<Vec<u8>, hickory_proto::ProtoError> {
+    // Restore the header as it was before the server appended the signature.
     let mut decoder = BinDecoder::new(encoded);
     let mut header = Header::read(&mut decoder)?;
     header.metadata.id = signature.oid;
     header.counts.additionals = header.counts.additionals.saturating_sub(1);
+
+    // Advance the decoder to the start of the signature.
     Message::read_queries(&mut decoder, header.counts.queries.into())?;
     let counts = [header.counts.answers, header.counts.authorities, header.counts.additionals];
     for _ in 0..counts.into_iter().map(usize::from).sum::<usize>() {
         <Record>::read(&mut decoder)?;
     }
+
     let mut data = Vec::new();
     let mut encoder = BinEncoder::new(&mut data);
     encoder.emit_u16(u16::try_from(request_mac.len()).unwrap_or(u16::MAX))?;
