@@ -28,8 +28,9 @@ pub struct Routers {
 impl Routers {
     /// Selects the router for a connection. `access` is an upper bound on the permissions of `user`.
     pub fn select(self, access: Access, user: Option<User>) -> Router {
-        let is_viewer = |user: &User| user.client.role() == ClientRole::Viewer;
-        let is_read_only = access == Access::ReadOnly || user.as_ref().is_some_and(is_viewer);
+        let is_viewer = user.as_ref().is_some_and(|user| user.client.role() == ClientRole::Viewer);
+        let is_read_only = access == Access::ReadOnly || is_viewer;
+
         match user {
             Some(user) if is_read_only => {
                 // Attach the user so that denied requests can be attributed.

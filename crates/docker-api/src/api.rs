@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use futures::future::BoxFuture;
@@ -29,9 +30,25 @@ use crate::user::User;
 /// Directory for build cache mounts, relative to the state directory.
 const BUILD_CACHE_DIR: &str = "build-caches";
 
-/// Callback that collects a section of a support bundle. The error is a user-facing message.
+/// Callback that collects a section of a support bundle.
 pub type SupportCollector =
-    Box<dyn Fn(Section) -> BoxFuture<'static, std::result::Result<Report, String>> + Send + Sync>;
+    Box<dyn Fn(Section) -> BoxFuture<'static, Result<Report, SupportError>> + Send + Sync>;
+
+/// Error returned by a [`SupportCollector`].
+#[derive(Debug, thiserror::Error)]
+pub enum SupportError {
+    /// The section was not complete within the given time.
+    #[error("collection timed out after {} s", .0.as_secs())]
+    TimedOut(Duration),
+    /// A component of the daemon could not provide its data. The message includes all causes.
+    #[error("{}", format_with_causes(.0.as_ref()))]
+    Component(Box<dyn std::error::Error + Send + Sync>),
+}
+
+fn format_with_causes(error: &dyn std::error::Error) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
 
 /// Information about the daemon and its host.
 pub struct SystemInfo {
@@ -59,6 +76,7 @@ pub struct SystemInfo {
     pub describe_node: Box<dyn Fn() -> NodeDescription + Send + Sync>,
     /// Returns the node's current assignments.
     pub assignments: Box<dyn Fn() -> NodeAssignments + Send + Sync>,
+    /// Collects a section of a support bundle.
     pub collect_support: SupportCollector,
     /// Finds the volumes and images that services refer to.
     pub references: ClusterReferences,
@@ -113,17 +131,21 @@ impl Api {
         let client = client.with_replica_reads();
         let events =
             EventBus::spawn(client.clone(), engine.clone(), containers.clone(), shutdown.clone());
+
         let builder = Builder::new(
             engine.clone(),
             containers.clone(),
             git,
             system_info.state_dir.join(BUILD_CACHE_DIR),
         );
+
         let image_events = events.clone();
         let buildkit = Buildkit::new(builder.clone(), move |image| {
-            Event::for_built_image(image).for_each(|event| image_events.emit(event));
+            for event in Event::for_built_image(image) {
+                image_events.emit(event);
+            }
         });
-        let (system_info, execs) = (Arc::new(system_info), Execs::default());
+
         Api {
             client,
             started_at: Instant::now(),
@@ -132,9 +154,9 @@ impl Api {
             plugins,
             builder,
             buildkit,
-            system_info,
+            system_info: Arc::new(system_info),
             events,
-            execs,
+            execs: Execs::default(),
             service_cache: ServiceCache::default(),
             redacted_service_cache: ServiceCache::default(),
             is_read_only: false,
@@ -240,9 +262,11 @@ impl Api {
         action: &str,
         attributes: &[(&str, &str)],
     ) {
-        let event = Event::for_container(container, action);
-        self.events
-            .emit(attributes.iter().fold(event, |event, (key, value)| event.with(key, value)));
+        let mut event = Event::for_container(container, action);
+        for (key, value) in attributes {
+            event = event.with(key, value);
+        }
+        self.events.emit(event);
     }
 
     /// Returns the store of exec instances.

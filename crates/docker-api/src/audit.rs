@@ -89,10 +89,14 @@ impl Drop for PendingEvent {
         if is_delegated {
             return;
         }
+
         let mut event = std::mem::take(&mut self.event);
         event.object = object.unwrap_or(event.object);
-        event.outcome =
-            self.status.0.get().copied().map_or_else(|| OUTCOME_UNKNOWN.into(), audit_outcome);
+        event.outcome = match self.status.0.get() {
+            Some(status) => audit_outcome(*status),
+            None => OUTCOME_UNKNOWN.into(),
+        };
+
         (self.api.system_info().record_audit)(event);
     }
 }
@@ -110,15 +114,19 @@ pub async fn record_request<F: Future<Output = Response>>(
         _ => event_for_request(api, api.user(), matched, query),
     };
     let Some(event) = event else { return handler(request).await };
+
     let audit = AuditHandle::default();
     request.extensions_mut().insert(audit.clone());
     let mut pending =
         PendingEvent { api: api.clone(), event, audit, status: StreamStatus::default() };
+
     let mut response = handler(request).await;
     let Some(status) = response.extensions_mut().remove::<StreamStatus>() else {
         pending.status.set(response.status());
         return response;
     };
+
+    // The operation continues while the body is streamed, so the body owns the pending event.
     pending.status = status;
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -161,40 +169,50 @@ fn event_for_request(
     let Some(route) = route else {
         // Attempts to modify state through an unknown endpoint are recorded too.
         let action = method.as_str().to_ascii_lowercase();
-        return (!method.is_safe()).then(|| new_event(user, &action, path.clone()));
+        return if method.is_safe() { None } else { Some(new_event(user, &action, path.clone())) };
     };
+
     let (action, object) = match route.effect {
         Effect::ReadOnly | Effect::TerminalResize => return None,
         Effect::Audited(action, object) | Effect::Delegated(action, object) => (action, object),
     };
-    Some(new_event(user, action, object_name(api, object, name, query).trim_end().to_owned()))
+    let object = object_name(api, object, name, query);
+    Some(new_event(user, action, object.trim_end().to_owned()))
 }
 
 /// Returns the object's kind and name. IDs are resolved before the handler runs, because it may remove or rename the object.
 fn object_name(api: &Api, object: ObjectSource, name: &str, query: &Query) -> String {
-    let container = |reference: &str| {
-        let state = api.engine().inspect(reference.trim_start_matches('/'));
-        format!("container {}", state.map_or_else(|_| reference.to_owned(), |state| state.name))
-    };
     match object {
         ObjectSource::Path(kind) => format!("{kind} {name}"),
         ObjectSource::Query(kind, key) => format!("{kind} {}", query.get_all(key).join(", ")),
-        ObjectSource::Container => container(name),
+        ObjectSource::Container => container_object(api, name),
         ObjectSource::Exec => match api.execs().get(name) {
-            Ok(exec) => container(&exec.config.container),
+            Ok(exec) => container_object(api, &exec.config.container),
             Err(_) => format!("exec {name}"),
         },
-        ObjectSource::NewImage => {
-            let repository = [query.get("fromImage"), query.get("repo")].concat();
-            let source = [name, query.get("container")].concat();
-            let image = match query.get("tag") {
-                "" => format!("image {repository}"),
-                digest if digest.contains(':') => format!("image {repository}@{digest}"),
-                tag => format!("image {repository}:{tag}"),
-            };
-            if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
-        }
+        ObjectSource::NewImage => new_image_object(name, query),
     }
+}
+
+fn container_object(api: &Api, reference: &str) -> String {
+    match api.engine().inspect(reference.trim_start_matches('/')) {
+        Ok(state) => format!("container {}", state.name),
+        Err(_) => format!("container {reference}"),
+    }
+}
+
+/// Describes the image that a pull, import, tag or commit creates, and its source if it has one.
+fn new_image_object(name: &str, query: &Query) -> String {
+    // Each endpoint uses only one of the two concatenated values.
+    let repository = [query.get("fromImage"), query.get("repo")].concat();
+    let source = [name, query.get("container")].concat();
+
+    let image = match query.get("tag") {
+        "" => format!("image {repository}"),
+        digest if digest.contains(':') => format!("image {repository}@{digest}"),
+        tag => format!("image {repository}:{tag}"),
+    };
+    if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
 }
 
 /// Creates an event with the current time. The managers fill in the node and, for the node's root user, the user name.

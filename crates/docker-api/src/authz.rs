@@ -23,14 +23,20 @@ impl Api {
 
     /// Returns a container's task if `user` is allowed to modify its service.
     fn authorized_task(&self, user: &User, container: &str) -> Result<Arc<Task>> {
-        let not_found = |_| Error::not_found(format!("No such container: {container}"));
-        let state = self.engine().inspect(container).map_err(not_found)?;
-        let id = state.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+        let state = self
+            .engine()
+            .inspect(container)
+            .map_err(|_| Error::not_found(format!("No such container: {container}")))?;
+        let task_id = state.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+
         // Use the stack from the task assignment, because container labels are user-controlled.
-        let task =
-            (self.system_info().assignments)().tasks.into_iter().find(|task| Some(&task.id) == id);
-        task.filter(|task| user.client.may_change_object(task.service_annotations.as_ref()))
-            .ok_or_else(|| user.permission_denied(&format!("container {}", state.name)))
+        let tasks = (self.system_info().assignments)().tasks;
+        match tasks.into_iter().find(|task| Some(&task.id) == task_id) {
+            Some(task) if user.client.may_change_object(task.service_annotations.as_ref()) => {
+                Ok(task)
+            }
+            _ => Err(user.permission_denied(&format!("container {}", state.name))),
+        }
     }
 
     /// Denies access to a container that belongs to another stack or has host access. Checks the task spec, because the
@@ -40,7 +46,9 @@ impl Api {
         let Some(host_access) = task.spec.as_deref().and_then(grant::first_host_access) else {
             return Ok(());
         };
-        let (name, client) = (task.full_name(), &user.client.name);
+
+        let name = task.full_name();
+        let client = &user.client.name;
         let message = format!(
             "container {name} has {host_access}: accessing it requires the admin role, but client \
              {client} is an operator"
@@ -51,13 +59,17 @@ impl Api {
 
 /// Returns an error unless `user`, an admin or operator, may make the request.
 pub fn authorize(api: &Api, user: &User, matched: &Match) -> Result<()> {
+    if user.is_admin() {
+        return Ok(());
+    }
+
     let scope = match matched.role() {
-        _ if user.is_admin() => return Ok(()),
         Role::Viewer => return Ok(()),
         // The objects that operators can modify have no names that require percent-encoding.
         Role::Operator(scope) if !matched.path.contains('%') => scope,
         Role::Operator(_) | Role::Admin => return Err(user.permission_denied(&matched.to_string())),
     };
+
     match scope {
         Scope::Managers => Ok(()),
         Scope::Lifecycle => api.authorized_task(user, &matched.name).map(drop),

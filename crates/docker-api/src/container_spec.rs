@@ -69,6 +69,7 @@ pub struct ContainerCreate {
 pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
     let request = echoed_request(&body);
     let mut host_config = body.object("HostConfig")?;
+
     let mut settings = ContainerSettings {
         request,
         auto_remove: host_config.flag("AutoRemove")?,
@@ -80,19 +81,28 @@ pub fn parse(name: &str, mut body: Fields) -> Result<ContainerCreate> {
         let message = "can't create 'AutoRemove' container with restart policy";
         return Err(Error::invalid(message));
     }
+
     // Unlike `[""]`, an empty list clears only the entrypoint.
     let keeps_image_command = body.peek("Entrypoint") == Some(&json!([]));
     let mut spec = parse_config(name, &mut body)?;
     spec.annotations = parse_annotations(&mut host_config)?;
+
     let volumes_from = mounts::parse(&mut body, &mut host_config, &mut spec)?;
     limits::parse(&mut host_config, &mut spec)?;
+
     security::validate_runtime(&body.string("Runtime")?)?;
     security::parse(&mut host_config, &mut spec)?;
     let unset_modes = namespaces::parse(&mut host_config, &mut spec, &mut settings)?;
-    let devices = host_config.objects("DeviceRequests")?.into_iter().map(devices::parse);
-    let devices = devices.collect::<Result<_>>()?;
+
+    let devices = host_config
+        .objects("DeviceRequests")?
+        .into_iter()
+        .map(devices::parse)
+        .collect::<Result<_>>()?;
+
     spec.log_config = parse_log_config(host_config.object("LogConfig")?)?;
     let endpoints = network::parse(&mut body, &mut host_config, &mut spec, &mut settings)?;
+
     Ok(ContainerCreate {
         spec,
         settings,
@@ -118,34 +128,42 @@ fn echoed_request(body: &Fields) -> Value {
     let config: BTreeMap<&str, &Value> =
         ECHOED_CONFIG_KEYS.iter().filter_map(|key| Some((*key, body.peek(key)?))).collect();
     let mut host_config = body.peek("HostConfig").cloned().unwrap_or_else(|| json!({}));
+
     // Log options may contain credentials, so only the engine stores them.
     if let Some(fields) = host_config.as_object_mut() {
         fields.retain(|key, _| !key.eq_ignore_ascii_case("LogConfig"));
     }
+
     // Early Docker clients send `Runtime` at the top level.
-    if let (Some(runtime), Some(host_config)) = (body.peek("Runtime"), host_config.as_object_mut())
+    if let Some(runtime) = body.peek("Runtime")
+        && let Some(host_config) = host_config.as_object_mut()
     {
         host_config.entry("Runtime").or_insert_with(|| runtime.clone());
     }
+
     json!({ "Config": config, "HostConfig": host_config })
 }
 
 /// Parses the top-level fields of the body, which Docker calls `Config`.
 fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
-    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
     if !["Image", "Cmd", "Entrypoint"].iter().any(|key| body.has(key)) {
         return Err(Error::invalid("config cannot be empty in order to create a container"));
     }
-    let (image, cmd) = (body.string("Image")?, body.strings("Cmd")?);
+
+    let image = body.string("Image")?;
+    let cmd = body.strings("Cmd")?;
     if image.is_empty() {
         let missing = if cmd.is_empty() && !body.has("Entrypoint") { "command" } else { "image" };
         return Err(Error::invalid(format!("no {missing} specified")));
     }
+
     let env = body.strings("Env")?;
     if let Some(entry) = env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
         return Err(Error::invalid(format!("invalid environment variable: {entry}")));
     }
-    let entrypoint = body.has("Entrypoint").then(|| body.strings("Entrypoint")).transpose()?;
+
+    let entrypoint = optional_strings(body, "Entrypoint")?;
+
     Ok(ContainerSpec {
         name: validate_name(name.trim_start_matches('/'))?,
         labels: body.string_map("Labels")?,
@@ -155,16 +173,27 @@ fn parse_config(name: &str, body: &mut Fields) -> Result<ContainerSpec> {
         cmd,
         env,
         workdir: workdir::parse(&body.string("WorkingDir")?)?,
-        user: non_empty(body.string("User")?),
-        hostname: non_empty(body.string("Hostname")?),
-        domainname: non_empty(body.string("Domainname")?),
+        user: non_empty_string(body, "User")?,
+        hostname: non_empty_string(body, "Hostname")?,
+        domainname: non_empty_string(body, "Domainname")?,
         tty: body.flag("Tty")?,
         stdin: body.flag("OpenStdin")?,
-        stop_signal: non_empty(body.string("StopSignal")?),
+        stop_signal: non_empty_string(body, "StopSignal")?,
         stop_grace: body.number::<i64>("StopTimeout")?.map(stop_timeout),
         healthcheck: body.optional_object("Healthcheck")?.map(parse_healthcheck).transpose()?,
         ..ContainerSpec::default()
     })
+}
+
+/// Reads a string, and returns `None` if it is missing or empty.
+fn non_empty_string(fields: &mut Fields, key: &str) -> Result<Option<String>> {
+    let text = fields.string(key)?;
+    Ok(if text.is_empty() { None } else { Some(text) })
+}
+
+/// Reads a list of strings for which an empty list has another meaning than a missing one.
+fn optional_strings(fields: &mut Fields, key: &str) -> Result<Option<Vec<String>>> {
+    if fields.has(key) { fields.strings(key).map(Some) } else { Ok(None) }
 }
 
 /// Converts a stop timeout in seconds. Negative values are treated as effectively unlimited.
@@ -174,14 +203,14 @@ fn stop_timeout(seconds: i64) -> Duration {
 
 /// Validates a container name against Docker's rules, which ensure that it is safe to display.
 pub fn validate_name(name: &str) -> Result<String> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     let is_valid = name.len() != 1
         && !name.starts_with(['_', '.', '-'])
-        && name.bytes().all(is_allowed)
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
         && name.len() <= MAX_NAME_LEN;
     if is_valid {
         return Ok(name.to_owned());
     }
+
     Err(Error::invalid(format!(
         "Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed (2 to \
          {MAX_NAME_LEN} characters)"
@@ -193,21 +222,13 @@ const MAX_NAME_LEN: usize = 255;
 
 /// Parses a `Healthcheck` object.
 pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
-    let mut parse_duration = |key: &str| {
-        let Some(nanos) = config.number::<i64>(key)?.filter(|nanos| *nanos != 0) else {
-            return Ok(None);
-        };
-        let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
-        if duration < MIN_HEALTHCHECK_DURATION {
-            return Err(Error::invalid(format!("{key} in Healthcheck cannot be less than 1ms")));
-        }
-        Ok(Some(duration))
-    };
-    let (interval, timeout) = (parse_duration("Interval")?, parse_duration("Timeout")?);
-    let (start_period, start_interval) =
-        (parse_duration("StartPeriod")?, parse_duration("StartInterval")?);
+    let interval = parse_healthcheck_duration(&mut config, "Interval")?;
+    let timeout = parse_healthcheck_duration(&mut config, "Timeout")?;
+    let start_period = parse_healthcheck_duration(&mut config, "StartPeriod")?;
+    let start_interval = parse_healthcheck_duration(&mut config, "StartInterval")?;
     let retries = parse_count(&mut config, "Retries")?
         .ok_or_else(|| Error::invalid("Retries in Healthcheck cannot be negative"))?;
+
     Ok(Healthcheck {
         test: config.strings("Test")?,
         interval,
@@ -216,6 +237,20 @@ pub fn parse_healthcheck(mut config: Fields) -> Result<Healthcheck> {
         start_interval,
         retries: Some(retries).filter(|retries| *retries > 0),
     })
+}
+
+/// Reads a duration in nanoseconds. Returns `None` if it is missing or 0.
+fn parse_healthcheck_duration(config: &mut Fields, key: &str) -> Result<Option<Duration>> {
+    let nanos = config.number::<i64>(key)?.unwrap_or(0);
+    if nanos == 0 {
+        return Ok(None);
+    }
+
+    let duration = Duration::from_nanos(u64::try_from(nanos).unwrap_or(0));
+    if duration < MIN_HEALTHCHECK_DURATION {
+        return Err(Error::invalid(format!("{key} in Healthcheck cannot be less than 1ms")));
+    }
+    Ok(Some(duration))
 }
 
 /// Reads a count, which defaults to 0 and saturates. Returns `None` if it is negative.
@@ -229,6 +264,7 @@ fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
     let max_retries = parse_count(&mut policy, "MaximumRetryCount")?.ok_or_else(|| {
         Error::invalid("invalid restart policy: maximum retry count cannot be negative")
     })?;
+
     match policy.string("Name")?.as_str() {
         "on-failure" => Ok(RestartPolicy::OnFailure(max_retries)),
         _ if max_retries > 0 => Err(Error::invalid(
@@ -246,10 +282,13 @@ fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
 
 /// Parses a `LogConfig` object. The options are validated once the engine has applied the daemon's defaults.
 fn parse_log_config(mut config: Fields) -> Result<LogConfig> {
-    let (driver, options) = (config.string("Type")?, config.string_map("Config")?);
+    let driver = config.string("Type")?;
+    let options = config.string_map("Config")?;
+
     if !driver.is_empty() {
         Driver::parse(&driver).map_err(|error| Error::invalid(error.to_string()))?;
     }
+
     Ok(LogConfig { driver, options, ..LogConfig::default() })
 }
 

@@ -40,13 +40,16 @@ impl Dispatcher {
         if !is_forwarded && let Some(node) = self.proxy.target_node(&self.api, &matched).await {
             return self.proxy.forward(&self.api, &node, &matched, request).await.into_response();
         }
-        let (api, query) = (self.api, Query::from_uri(request.uri()).unwrap_or_default());
+
+        let api = self.api;
+        let query = Query::from_uri(request.uri()).unwrap_or_default();
         if let Some(user) = api.user()
             && let Err(error) = authz::authorize(&api, user, &matched)
         {
             audit::record_denial(&api, user, &matched, &query, error.status);
             return error.into_response();
         }
+
         let handler = |request| call_handler(api.clone(), matched.clone(), request);
         audit::record_request(&api, &matched, &query, request, handler).await
     }
@@ -54,6 +57,7 @@ impl Dispatcher {
 
 async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Response {
     let matched = Match::new(ROUTES, request.method(), request.uri().path());
+
     if dispatcher.api.is_read_only() && matched.role() != Role::Viewer {
         if let Some(user) = request.extensions().get::<User>() {
             let query = Query::default();
@@ -62,9 +66,11 @@ async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Res
         let message = format!("{matched} is not allowed: this connection is read-only");
         return Error::new(StatusCode::FORBIDDEN, message).into_response();
     }
+
     if !matched.is_mutation() {
         return dispatcher.serve(matched, request).await;
     }
+
     // Run to completion even if the client disconnects, so that containers are not left partially started or stopped.
     let mutations = dispatcher.mutations.clone();
     match swarm_budget::spawn(mutations.track_future(dispatcher.serve(matched, request))).await {

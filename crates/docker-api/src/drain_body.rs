@@ -61,10 +61,13 @@ impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Body for DrainOnDrop<B> {
 
 impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Drop for DrainOnDrop<B> {
     fn drop(&mut self) {
-        let remaining =
-            self.body.take().filter(|body| !body.is_end_stream() && !self.expects_continue);
+        let Some(remaining) = self.body.take() else { return };
+        if remaining.is_end_stream() || self.expects_continue {
+            return;
+        }
+
         // The runtime is unavailable during daemon shutdown.
-        if let (Some(remaining), Ok(_)) = (remaining, Handle::try_current()) {
+        if Handle::try_current().is_ok() {
             swarm_budget::spawn(drain(remaining));
         }
     }

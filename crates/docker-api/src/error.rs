@@ -50,6 +50,11 @@ impl Error {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
+    /// Creates a 503 Service Unavailable error.
+    fn unavailable(message: String) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
+
     /// Prefixes a validation error or name conflict from the managers with its gRPC code. Docker's clients match the
     /// prefix for secrets and configs.
     pub fn with_rpc_code(self) -> Self {
@@ -133,6 +138,7 @@ impl From<EngineError> for Error {
             | EngineError::NotExecutable { .. } => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
+
         let message = match error {
             // Omit the container name, because the container does not exist yet and the user may never have seen its
             // generated name.
@@ -144,6 +150,7 @@ impl From<EngineError> for Error {
             ),
             _ => error.to_string(),
         };
+
         Self { exit_code: error.exit_code(), ..Self::new(status, message) }
     }
 }
@@ -158,12 +165,15 @@ impl From<ContainersError> for Error {
             Engine(error) => return error.into(),
             Sandbox(error) => return error.into(),
             // Capitalize the message to match Docker.
-            AttachRejected { .. } | ManagerUnavailable { .. } => {
-                let status = match error {
-                    ManagerUnavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
-                    _ => StatusCode::FORBIDDEN,
-                };
-                return Self::new(status, error.to_string().replacen("could", "Could", 1));
+            AttachRejected { .. } => {
+                return Self::new(
+                    StatusCode::FORBIDDEN,
+                    error.to_string().replacen("could", "Could", 1),
+                );
+            }
+            ManagerUnavailable { .. } => {
+                let message = error.to_string().replacen("could", "Could", 1);
+                return Self::unavailable(message);
             }
             Invalid(_) => StatusCode::BAD_REQUEST,
             DialFailed { .. } => StatusCode::BAD_GATEWAY,
@@ -257,16 +267,15 @@ impl From<ImageError> for Error {
 
 impl From<CallError> for Error {
     fn from(error: CallError) -> Self {
-        let unavailable = |message: String| Self::new(StatusCode::SERVICE_UNAVAILABLE, message);
         match error {
             CallError::Rejected(status) => status.into(),
-            CallError::NotManager(info) => unavailable(not_manager_message(&info)),
-            CallError::NoLeader(status) => unavailable(format!(
+            CallError::NotManager(info) => Self::unavailable(not_manager_message(&info)),
+            CallError::NoLeader(status) => Self::unavailable(format!(
                 "The swarm does not have a leader{}. It's possible that too few managers are \
                  online. Make sure more than half of the managers are online.",
                 hints::with_docker_commands(&swarm_client::format_cause(&status))
             )),
-            CallError::ConnectionLost => unavailable(error.to_string()),
+            CallError::ConnectionLost => Self::unavailable(error.to_string()),
             CallError::Indeterminate(cause) => {
                 let cause = Self::from(*cause).message;
                 let message = "the change may or may not have been applied: check the current \

@@ -55,17 +55,20 @@ impl EventBus {
         shutdown: CancellationToken,
     ) -> Self {
         let events = Self::new();
-        let (cluster_events, engine_events) = (events.clone(), events.clone());
+
+        let cluster_events = events.clone();
         let stop = shutdown.clone();
         tokio::spawn(async move {
             stop.run_until_cancelled(cluster::forward_events(&client, &cluster_events)).await;
         });
+
+        let engine_events = events.clone();
         tokio::spawn(async move {
             let containers_task = container::forward_events(&engine, &containers, &engine_events);
-            let tasks =
-                future::join(containers_task, volume::forward_events(&engine, &engine_events));
-            shutdown.run_until_cancelled(tasks).await;
+            let volumes_task = volume::forward_events(&engine, &engine_events);
+            shutdown.run_until_cancelled(future::join(containers_task, volumes_task)).await;
         });
+
         events
     }
 
@@ -94,6 +97,7 @@ impl EventBus {
             history.pop_front();
         }
         history.push_back(event.clone());
+
         // Fails only if there are no subscribers.
         let _ = self.0.sender.send(event);
     }

@@ -84,6 +84,7 @@ impl Execs {
     pub fn create(&self, config: ExecConfig, emitter: Option<(EventBus, Event)>) -> Result<String> {
         let mut execs = self.0.lock();
         execs.retain(|_, exec| exec.should_retain());
+
         let bytes: usize = execs.values().map(|exec| exec.config.size_bytes()).sum();
         if execs.len() >= MAX_EXECS || bytes + config.size_bytes() > MAX_TOTAL_BYTES {
             let message = format!(
@@ -92,11 +93,17 @@ impl Execs {
             );
             return Err(Error::new(StatusCode::TOO_MANY_REQUESTS, message));
         }
+
         let id: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();
-        let state = Mutex::new(State::Created(Instant::now()));
-        let emitter = emitter.map(|(events, event)| (events, event.with("execID", &id)));
-        let (pid, pending_size) = Default::default();
-        let exec = Exec { id: id.clone(), config, state, pid, pending_size, emitter };
+        let exec = Exec {
+            id: id.clone(),
+            config,
+            state: Mutex::new(State::Created(Instant::now())),
+            pid: AtomicI32::new(0),
+            pending_size: Mutex::new(None),
+            emitter: emitter.map(|(events, event)| (events, event.with("execID", &id))),
+        };
+
         exec.emit("exec_create", None);
         execs.insert(id.clone(), Arc::new(exec));
         Ok(id)
@@ -110,13 +117,16 @@ impl Execs {
 
     /// Returns the sorted IDs of the instances in `container` that are running or can be started.
     pub fn active_ids(&self, container: &ContainerState) -> Vec<String> {
-        let is_active = |exec: &&Arc<Exec>| {
-            exec.config.container == container.id
+        let mut ids = Vec::new();
+        for exec in self.0.lock().values() {
+            if exec.config.container == container.id
                 && exec.belongs_to_current_run(container)
                 && !matches!(*exec.state.lock(), State::Exited(..))
-        };
-        let mut ids: Vec<_> =
-            self.0.lock().values().filter(is_active).map(|e| e.id.clone()).collect();
+            {
+                ids.push(exec.id.clone());
+            }
+        }
+
         ids.sort();
         ids
     }
@@ -165,6 +175,7 @@ impl Exec {
     /// Sets the PID and the terminal of the running instance.
     pub fn set_process(&self, pid: Option<i32>, terminal: Option<SessionTerminal>) {
         self.pid.store(pid.unwrap_or(0), Ordering::Relaxed);
+
         let mut state = self.state.lock();
         if let (Some(terminal), Some(size)) = (&terminal, self.pending_size.lock().take()) {
             terminal.resize(size);
@@ -183,15 +194,17 @@ impl Exec {
     /// Emits an event. As in Docker, the action includes the command line, except for the exit event.
     fn emit(&self, action: &str, code: Option<i32>) {
         let Some((events, event)) = &self.emitter else { return };
-        let event = Event { time_nano: unix_nanos(SystemTime::now()), ..event.clone() };
-        events.emit(match code {
-            Some(code) => Event { action: action.to_owned(), ..event }.with("exitCode", code),
-            None => {
-                let command = self.config.command.args.join(" ");
-                let command: String = command.chars().take(MAX_EVENT_COMMAND_LEN).collect();
-                Event { action: format!("{action}: {command}"), ..event }
-            }
-        });
+        let mut event = Event { time_nano: unix_nanos(SystemTime::now()), ..event.clone() };
+
+        if let Some(code) = code {
+            action.clone_into(&mut event.action);
+            event = event.with("exitCode", code);
+        } else {
+            let command = self.config.command.args.join(" ");
+            let command: String = command.chars().take(MAX_EVENT_COMMAND_LEN).collect();
+            event.action = format!("{action}: {command}");
+        }
+        events.emit(event);
     }
 
     /// Resizes the instance's terminal, if any. Clients resize right after the start request, so the terminal may not exist yet.
@@ -211,21 +224,24 @@ impl Exec {
     pub fn inspect(&self) -> ExecInspect {
         let ExecConfig { container, command, has_terminal, stdin, stdout, stderr, .. } =
             &self.config;
-        let (entrypoint, arguments) =
-            command.args.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
+        let (entrypoint, arguments) = match command.args.split_first() {
+            Some((entrypoint, arguments)) => (entrypoint.clone(), arguments.to_vec()),
+            None => (String::new(), Vec::new()),
+        };
         let (is_running, code) = match *self.state.lock() {
             State::Created(_) => (false, None),
             State::Running(_) => (true, None),
             State::Exited(code, _) => (false, Some(code)),
         };
+
         ExecInspect {
             id: self.id.clone(),
             running: is_running,
             exit_code: code,
             process_config: ProcessConfig {
                 tty: *has_terminal,
-                entrypoint: entrypoint.to_owned(),
-                arguments: arguments.to_vec(),
+                entrypoint,
+                arguments,
                 privileged: command.privileged,
                 user: command.user.clone().unwrap_or_default(),
             },

@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 pub struct Fields {
     /// Location of this object in the request body, for error messages. Empty at the top level.
     json_path: String,
-    // Keyed by lowercase field name.
+    /// Values by lowercase field name.
     values: BTreeMap<String, Value>,
     /// Memory reservation that charges the parsed body to the caller. Only set on the top-level object.
     _memory: Option<Reservation>,
@@ -65,6 +65,7 @@ impl Fields {
         if body.is_empty() {
             return Ok(Self::default());
         }
+
         let memory = swarm_budget::reserve(decoded_size::estimate(body))
             .map_err(|error| Error::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()))?;
         Ok(Self { _memory: memory, ..Self::parse(body)? })
@@ -157,17 +158,20 @@ impl Fields {
     pub fn named_objects(&mut self, key: &str) -> Result<Vec<(String, Vec<Fields>)>> {
         let path = self.field_path(key);
         let map: BTreeMap<String, Value> = self.read(key)?;
-        let entry = |(name, value): (String, Value)| {
-            let path = format!("{path}.{name}");
+
+        let mut entries = Vec::new();
+        for (name, value) in map {
             let values = match value {
                 Value::Null => Vec::new(),
                 Value::Array(items) => items,
                 value => vec![value],
             };
+
+            let path = format!("{path}.{name}");
             let objects = values.into_iter().map(|value| Fields::new(path.clone(), value));
-            Ok((name, objects.collect::<Result<_>>()?))
-        };
-        map.into_iter().map(entry).collect()
+            entries.push((name, objects.collect::<Result<_>>()?));
+        }
+        Ok(entries)
     }
 
     /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's `Cmd`.

@@ -50,6 +50,7 @@ impl Hangup {
             if ready.is_write_closed() {
                 return;
             }
+
             // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration waits for a new event.
             // Nothing is written.
             let _ =
@@ -59,14 +60,21 @@ impl Hangup {
 }
 
 /// A client's request to upgrade the connection.
-pub struct UpgradeRequest(OnUpgrade, Hangup);
+pub struct UpgradeRequest {
+    upgrade: OnUpgrade,
+    hangup: Hangup,
+}
 
 impl UpgradeRequest {
     /// Takes the upgrade request from `request`, if present.
     pub fn from_request(request: &mut Request) -> Option<Self> {
-        let has_upgrade = request.headers().contains_key(UPGRADE);
-        let upgrade = request.extensions_mut().remove::<OnUpgrade>().filter(|_| has_upgrade)?;
-        Some(Self(upgrade, request.extensions().get::<Hangup>().cloned().unwrap_or_default()))
+        let upgrade = request.extensions_mut().remove::<OnUpgrade>()?;
+        if !request.headers().contains_key(UPGRADE) {
+            return None;
+        }
+
+        let hangup = request.extensions().get::<Hangup>().cloned().unwrap_or_default();
+        Some(Self { upgrade, hangup })
     }
 
     /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is sent.
@@ -93,9 +101,9 @@ impl UpgradeRequest {
         F: Future<Output = ()> + Send + 'static,
     {
         swarm_budget::spawn(async move {
-            match self.0.await {
+            match self.upgrade.await {
                 Ok(connection) => {
-                    self.1.wait_for_headers_read().await;
+                    self.hangup.wait_for_headers_read().await;
                     handler(TokioIo::new(connection)).await;
                 }
                 Err(error) => {
@@ -103,6 +111,7 @@ impl UpgradeRequest {
                 }
             }
         });
+
         let mut response = Response::new(Body::empty());
         *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         for (name, value) in [(CONNECTION, "Upgrade"), (UPGRADE, protocol)] {

@@ -64,7 +64,7 @@ use tower::{ServiceExt, service_fn};
 
 pub use access::Access;
 use access::Routers;
-pub use api::{Api, NodeAssignments, SupportCollector, SystemInfo};
+pub use api::{Api, NodeAssignments, SupportCollector, SupportError, SystemInfo};
 use dispatch::Dispatcher;
 pub use listener::{ClientConn, Listener, TOO_MANY_CONNECTIONS_RESPONSE, UnixSocketListener};
 use node_proxy::{Forwarded, NodeProxy, READ_ONLY_HEADER};
@@ -93,17 +93,23 @@ impl ApiServer {
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
         let is_experimental = api.system_info().is_experimental;
         let server_version = version::server_version(&api.system_info().version);
-        let (mutations, shutdown) = (TaskTracker::new(), api.shutdown_token().clone());
-        let (proxy, tracker) = (NodeProxy::default(), mutations.clone());
+        let mutations = TaskTracker::new();
+        let shutdown = api.shutdown_token().clone();
+
+        let proxy = NodeProxy::default();
+        let tracker = mutations.clone();
         let router = move |api: Api| {
             let dispatcher = Dispatcher { api, proxy: proxy.clone(), mutations: tracker.clone() };
             version::router(dispatcher.into_router(), &server_version, is_experimental)
         };
-        let (full, read_only) = (router(api.clone()), router(api.to_read_only()));
+
+        let full = router(api.clone());
+        let read_only = router(api.to_read_only());
         let per_user = Arc::new(move |user: User| {
             let client = client_factory(&user);
             router(api.for_user(user, client))
         });
+
         Self { routers: Routers { full, read_only, per_user }, mutations, shutdown }
     }
 
@@ -112,16 +118,22 @@ impl ApiServer {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let access = Access::Full;
         let read_only = self.routers.clone().select(Access::ReadOnly, user.clone());
-        let full = self.routers.select(access, user);
+        let full = self.routers.select(Access::Full, user);
         let routes = Router::new().fallback_service(service_fn(move |request: Request| {
             let is_read_only = request.headers().contains_key(READ_ONLY_HEADER);
-            if is_read_only { read_only.clone() } else { full.clone() }.oneshot(request)
+            let router = if is_read_only { &read_only } else { &full };
+            router.clone().oneshot(request)
         }));
-        let (is_busy, evicted) = (Arc::default(), CancellationToken::new());
-        let account = swarm_budget::current();
-        let conn = ClientConn { stream: connection, access, user: None, account, is_busy, evicted };
+
+        let conn = ClientConn {
+            stream: connection,
+            access: Access::Full,
+            user: None,
+            account: swarm_budget::current(),
+            is_busy: Arc::default(),
+            evicted: CancellationToken::new(),
+        };
         server::serve_connection(conn, None, routes.layer(Extension(Forwarded)), self.shutdown)
             .await;
     }
@@ -129,6 +141,7 @@ impl ApiServer {
     /// Serves clients of `listener` until `cancel` is canceled.
     pub async fn serve<E: Listener>(self, listener: E, cancel: CancellationToken) {
         server::serve(listener, self.routers, cancel).await;
+
         self.mutations.close();
         // Requests that exceed the timeout are abandoned, as if the daemon had been killed.
         let _ = tokio::time::timeout(server::DRAIN_TIMEOUT, self.mutations.wait()).await;

@@ -20,9 +20,10 @@ where
 {
     let fits_one_chunk = items.len() <= CHUNK_SIZE;
     let mut chunks = serialize_chunks(items, write_item);
-    let body = match fits_one_chunk {
-        true => Body::from(chunks.next().unwrap_or_default()),
-        false => Body::from_stream(stream::iter(chunks.map(Ok::<_, Infallible>))),
+    let body = if fits_one_chunk {
+        Body::from(chunks.next().unwrap_or_default())
+    } else {
+        Body::from_stream(stream::iter(chunks.map(Ok::<_, Infallible>)))
     };
     ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
@@ -49,20 +50,24 @@ fn serialize_chunks<T>(
     let count = items.len().div_ceil(CHUNK_SIZE).max(1);
     let mut remaining = items.into_iter();
     let mut capacity = 0;
+
     (0..count).map(move |chunk_index| {
         let mut buffer = Vec::with_capacity(capacity);
         if chunk_index == 0 {
             buffer.push(b'[');
         }
+
         for (index, item) in remaining.by_ref().take(CHUNK_SIZE).enumerate() {
-            if chunk_index + index > 0 {
+            if chunk_index > 0 || index > 0 {
                 buffer.push(b',');
             }
             write_item(item, &mut buffer);
         }
+
         if chunk_index + 1 == count {
             buffer.push(b']');
         }
+
         // Use this chunk's size as the capacity hint for the next one.
         capacity = buffer.len() + buffer.len() / 8;
         buffer.into()

@@ -74,9 +74,14 @@ impl Listener for UnixSocketListener {
     }
 
     async fn admit(&self, incoming: UnixStream) -> Option<ClientConn<UnixStream>> {
-        let (is_busy, evicted) = (Arc::default(), CancellationToken::new());
-        let access = self.access;
-        Some(ClientConn { stream: incoming, access, user: None, account: None, is_busy, evicted })
+        Some(ClientConn {
+            stream: incoming,
+            access: self.access,
+            user: None,
+            account: None,
+            is_busy: Arc::default(),
+            evicted: CancellationToken::new(),
+        })
     }
 
     fn dup_socket(stream: &UnixStream) -> Option<UnixStream> {

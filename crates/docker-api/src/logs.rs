@@ -55,6 +55,7 @@ impl LogQuery {
     pub fn parse(query: &Query) -> Result<Self> {
         let until = query.time("until")?.filter(|until| *until != 0);
         let is_past = until.is_some_and(|until| until <= unix_nanos(SystemTime::now()));
+
         let params = LogQuery {
             follow: query.flag("follow") && !is_past,
             stdout: query.flag("stdout"),
@@ -66,6 +67,7 @@ impl LogQuery {
             timestamps: query.flag("timestamps"),
             details: query.flag("details"),
         };
+
         if !params.stdout && !params.stderr {
             let message = "Bad parameters: you must choose at least one stream";
             return Err(Error::invalid(message));
@@ -75,10 +77,14 @@ impl LogQuery {
 
     /// Returns a future that completes when the `until` time is reached while following.
     pub fn deadline(&self) -> impl Future<Output = ()> + Send + use<> {
-        let remaining = self.until.filter(|_| self.follow).map(|until| {
-            let remaining = until.saturating_sub(unix_nanos(SystemTime::now()));
-            Duration::from_nanos(u64::try_from(remaining).unwrap_or(0))
-        });
+        let remaining = match self.until {
+            Some(until) if self.follow => {
+                let nanos = until.saturating_sub(unix_nanos(SystemTime::now()));
+                Some(Duration::from_nanos(u64::try_from(nanos).unwrap_or(0)))
+            }
+            _ => None,
+        };
+
         async move {
             match remaining {
                 Some(remaining) => sleep(remaining).await,
@@ -88,13 +94,19 @@ impl LogQuery {
     }
 
     fn to_log_options(&self) -> LogOptions {
-        let streams = [(self.stdout, LogStream::Stdout), (self.stderr, LogStream::Stderr)];
-        let streams = streams.into_iter().filter(|(enabled, _)| *enabled);
+        let mut streams = Vec::new();
+        if self.stdout {
+            streams.push(LogStream::Stdout.into());
+        }
+        if self.stderr {
+            streams.push(LogStream::Stderr.into());
+        }
+
         LogOptions {
             follow: self.follow,
             tail: self.tail,
             since: self.since.map(from_nanos),
-            streams: streams.map(|(_, stream)| stream.into()).collect(),
+            streams,
             include_replaced: true,
             details: self.details,
             access_log: false,
@@ -104,9 +116,12 @@ impl LogQuery {
 
 /// Formats attributes as the prefix of a line: `KEY=VALUE,KEY=VALUE `, with the escaping of a URL query.
 pub fn details_prefix(attributes: &BTreeMap<String, String>) -> String {
-    let escape = |text| utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+");
     let pairs = attributes.iter().map(|(key, value)| format!("{}={}", escape(key), escape(value)));
     pairs.collect::<Vec<_>>().join(",") + " "
+}
+
+fn escape(text: &str) -> String {
+    utf8_percent_encode(text, ESCAPED).to_string().replace("%20", "+")
 }
 
 /// Encoding of a log response.
@@ -120,9 +135,10 @@ impl LogFormat {
     /// Selects the format. Clients older than API 1.42 only recognize the raw stream content type.
     pub fn new(has_terminal: bool, version: Version) -> Self {
         let is_multiplexed = !has_terminal && version >= Version::new(1, 42);
-        let content_type = match is_multiplexed {
-            true => "application/vnd.docker.multiplexed-stream",
-            false => "application/vnd.docker.raw-stream",
+        let content_type = if is_multiplexed {
+            "application/vnd.docker.multiplexed-stream"
+        } else {
+            "application/vnd.docker.raw-stream"
         };
         Self { is_framed: !has_terminal, content_type }
     }
@@ -135,7 +151,10 @@ impl LogFormat {
             out.extend([stream, 0, 0, 0]);
             out.extend(length.to_be_bytes());
         }
-        parts.iter().for_each(|part| out.extend(*part));
+
+        for part in parts {
+            out.extend(*part);
+        }
     }
 
     /// Appends an error that occurred after the response headers were sent.
@@ -178,6 +197,7 @@ pub async fn task_logs(
         Ok(response) => response.into_inner(),
         Err(status) => return Err(api.convert_status(status).await),
     };
+
     let deadline = params.deadline();
     let assembler = LineAssembler::new(params, format);
     let chunks = stream::unfold(Some((messages, assembler)), |state| async move {
@@ -197,7 +217,9 @@ async fn next_chunk(
     let mut out = Vec::new();
     match messages.message().await {
         Ok(Some(message)) => {
-            message.messages.into_iter().for_each(|part| assembler.push(part, &mut out));
+            for part in message.messages {
+                assembler.push(part, &mut out);
+            }
             assembler.read_errors.extend(message.read_errors);
             return (out.into(), Some((messages, assembler)));
         }
@@ -215,7 +237,7 @@ async fn next_chunk(
 struct LineAssembler {
     params: LogQuery,
     format: LogFormat,
-    // Partial lines, keyed by task and stream.
+    /// Partial lines, keyed by task and stream.
     partial_lines: HashMap<(String, i32), LogMessage>,
     pending_bytes: usize,
     /// Log read errors. Sent last, because clients stop reading after an error.
@@ -224,8 +246,13 @@ struct LineAssembler {
 
 impl LineAssembler {
     fn new(params: LogQuery, format: LogFormat) -> Self {
-        let (partial_lines, read_errors) = (HashMap::new(), Vec::new());
-        Self { params, format, partial_lines, pending_bytes: 0, read_errors }
+        Self {
+            params,
+            format,
+            partial_lines: HashMap::new(),
+            pending_bytes: 0,
+            read_errors: Vec::new(),
+        }
     }
 
     /// Appends `part` to its task's current line, and writes the line to `out` once it is complete.
@@ -233,6 +260,7 @@ impl LineAssembler {
         let task = part.context.as_ref().map_or("", |context| &context.task_id);
         let key = (task.to_owned(), part.stream);
         let is_partial = part.partial;
+
         let line = match self.partial_lines.remove(&key) {
             Some(mut line) => {
                 self.pending_bytes -= line.data.len();
@@ -241,6 +269,7 @@ impl LineAssembler {
             }
             None => part,
         };
+
         if is_partial && self.pending_bytes + line.data.len() <= MAX_PENDING_BYTES {
             self.pending_bytes += line.data.len();
             self.partial_lines.insert(key, line);
@@ -265,7 +294,7 @@ impl LineAssembler {
         if self.params.until.is_some_and(|until| time > until) {
             return;
         }
-        let stream = if line.stream() == LogStream::Stderr { 2 } else { 1 };
+
         let mut prefix = String::new();
         if self.params.timestamps {
             prefix.push_str(&rfc3339(line.timestamp.as_ref()));
@@ -281,6 +310,8 @@ impl LineAssembler {
             ]);
             prefix.push_str(&details_prefix(&attributes));
         }
+
+        let stream = if line.stream() == LogStream::Stderr { 2 } else { 1 };
         self.format.write_frame(out, stream, &[prefix.as_bytes(), &line.data, b"\n"]);
     }
 }

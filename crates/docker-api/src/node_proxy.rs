@@ -56,6 +56,7 @@ impl NodeProxy {
                 if api.engine().inspect(&reference).is_ok() {
                     return None;
                 }
+
                 let request = FindTaskContainerRequest { reference, container_only: true };
                 // Only managers can locate containers on other nodes.
                 let response =
@@ -74,15 +75,21 @@ impl NodeProxy {
         mut request: Request,
     ) -> Result<Response> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
-        let version = request.extensions().get::<Version>();
+
+        // The version prefix was removed before the request was matched.
         let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        let path = version.map_or_else(|| path.to_owned(), |version| format!("/v{version}{path}"));
-        let creates_exec = matched.forwarding() == Forwarding::NewExecNode;
-        *request.uri_mut() = Uri::try_from(path).map_err(|e| Error::invalid(e.to_string()))?;
+        let path = match request.extensions().get::<Version>() {
+            Some(version) => format!("/v{version}{path}"),
+            None => path.to_owned(),
+        };
+        *request.uri_mut() =
+            Uri::try_from(path).map_err(|error| Error::invalid(error.to_string()))?;
+
         if api.is_read_only() {
             request.headers_mut().insert(READ_ONLY_HEADER, HeaderValue::from_static("1"));
         }
         request.headers_mut().entry(HOST).or_insert(HeaderValue::from_static("node"));
+
         let mut response = match api.client().send_engine_request(Some(node), request).await {
             Ok(response) => response,
             Err(TunnelError::Connect(status)) => return Err(api.convert_status(status).await),
@@ -90,12 +97,15 @@ impl NodeProxy {
                 return Err(Error::new(StatusCode::BAD_GATEWAY, error.to_string()));
             }
         };
+
         if response.status() == StatusCode::SWITCHING_PROTOCOLS
             && let Some(upgrade) = upgrade
         {
             swarm_budget::spawn(bridge_streams(upgrade, on(&mut response)));
             return Ok(response.map(Body::new));
         }
+
+        let creates_exec = matched.forwarding() == Forwarding::NewExecNode;
         if creates_exec && response.status() == StatusCode::CREATED {
             return self.track_exec(node, response.map(Body::new)).await;
         }
@@ -105,9 +115,10 @@ impl NodeProxy {
     /// Records which node owns the exec instance in `response`.
     async fn track_exec(&self, node: &str, response: Response) -> Result<Response> {
         let (head, body) = response.into_parts();
-        let bad_gateway =
-            |error: axum::Error| Error::new(StatusCode::BAD_GATEWAY, error.to_string());
-        let body = to_bytes(body, MAX_EXEC_RESPONSE_SIZE).await.map_err(bad_gateway)?;
+        let body = to_bytes(body, MAX_EXEC_RESPONSE_SIZE)
+            .await
+            .map_err(|error| Error::new(StatusCode::BAD_GATEWAY, error.to_string()))?;
+
         if let Ok(IdResponse { id }) = serde_json::from_slice(&body) {
             let mut execs = self.exec_nodes.lock();
             if execs.len() >= MAX_TRACKED_EXECS {
@@ -115,6 +126,7 @@ impl NodeProxy {
             }
             execs.push_back((id, node.to_owned()));
         }
+
         Ok(Response::from_parts(head, Body::from(body)))
     }
 }
@@ -125,6 +137,7 @@ async fn bridge_streams(client: OnUpgrade, node: OnUpgrade) {
         Ok(streams) => streams,
         Err(error) => return tracing::debug!(%error, "failed to upgrade proxied connection"),
     };
+
     let result = copy_bidirectional(&mut TokioIo::new(client), &mut TokioIo::new(node)).await;
     if let Err(error) = result {
         tracing::debug!(%error, "proxied stream closed unexpectedly");

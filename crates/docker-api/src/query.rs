@@ -54,6 +54,7 @@ impl Query {
         if text.is_empty() {
             return Ok(None);
         }
+
         parse_unix_nanos(text).map(Some).ok_or_else(|| {
             Error::invalid(format!(
                 "invalid {name} '{text}': expected a Unix timestamp such as 1700000000.5"
@@ -78,9 +79,13 @@ impl Query {
 
 fn parse_unix_nanos(text: &str) -> Option<i64> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_fraction = fraction.len() <= 9 && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    let fraction = is_fraction.then(|| format!("{fraction:0<9}"))?;
-    seconds.parse::<i64>().ok()?.checked_mul(1_000_000_000)?.checked_add(fraction.parse().ok()?)
+    if fraction.len() > 9 || !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+
+    let seconds: i64 = seconds.parse().ok()?;
+    let nanos: i64 = format!("{fraction:0<9}").parse().ok()?;
+    seconds.checked_mul(1_000_000_000)?.checked_add(nanos)
 }
 
 #[cfg(test)]

@@ -36,6 +36,7 @@ impl Api {
         if self.can_see_details(container) {
             return Ok(());
         }
+
         let name = &container.name;
         let message = format!(
             "only admins can read the logs, processes and files of standalone container {name}"
@@ -54,13 +55,21 @@ impl Api {
 /// Redacts the inspect response of a standalone container.
 pub fn container_inspect(inspect: &mut ContainerInspect) {
     let ContainerInspect { config, state, .. } = inspect;
-    (config.env, config.cmd, config.entrypoint) = (Vec::new(), None, None);
-    config.healthcheck.iter_mut().for_each(|check| check.test.clear());
-    // The error and health log may contain the command or its output.
-    state.error.clear();
-    state.health.iter_mut().for_each(|health| health.log.clear());
+    config.env = Vec::new();
+    config.cmd = None;
+    config.entrypoint = None;
+    if let Some(healthcheck) = &mut config.healthcheck {
+        healthcheck.test.clear();
+    }
     inspect.path.clear();
     inspect.args.clear();
+
+    // The error and health log may contain the command or its output.
+    state.error.clear();
+    if let Some(health) = &mut state.health {
+        health.log.clear();
+    }
+
     // Mounts and log options are stored as sent by the client, so keys that hold credentials may have any
     // capitalization. Remove them entirely. The top-level `Mounts` has no options and is not redacted.
     for (pointer, empty) in [("/Mounts", json!([])), ("/LogConfig/Config", json!({}))] {
@@ -78,6 +87,7 @@ pub fn task_inspect(inspect: &mut ContainerInspect) {
         credentials::redact_options(&mut options);
         *config = json!(options);
     }
+
     let mounts = inspect.host_config.get_mut("Mounts").and_then(|mounts| mounts.as_array_mut());
     for mount in mounts.into_iter().flatten() {
         if let Some(options) = mount.pointer_mut("/VolumeOptions/DriverConfig/Options") {
@@ -90,17 +100,27 @@ pub fn task_inspect(inspect: &mut ContainerInspect) {
 pub fn image_inspect(inspect: &mut ImageInspect) {
     let config = &mut inspect.config;
     config.env = Some(Vec::new());
-    (config.cmd, config.entrypoint, config.on_build) = (None, None, None);
-    config.healthcheck.iter_mut().for_each(|check| check.test.clear());
+    config.cmd = None;
+    config.entrypoint = None;
+    config.on_build = None;
+    if let Some(healthcheck) = &mut config.healthcheck {
+        healthcheck.test.clear();
+    }
+
     inspect.container_config = json!({});
 }
 
 /// Removes the environment values and the command line of a plugin, which often contain credentials.
 pub fn plugin(plugin: &mut Plugin) {
     let Plugin { config, settings, .. } = plugin;
-    (settings.env, settings.args) = (Vec::new(), Vec::new());
-    (config.entrypoint, config.args.value) = (Vec::new(), Vec::new());
-    config.env.iter_mut().for_each(|variable| variable.value = None);
+    settings.env = Vec::new();
+    settings.args = Vec::new();
+
+    config.entrypoint = Vec::new();
+    config.args.value = Vec::new();
+    for variable in &mut config.env {
+        variable.value = None;
+    }
 }
 
 /// Drops the events of build containers, and removes the command line from `exec` events.
@@ -108,6 +128,7 @@ pub fn event(event: Arc<Event>) -> Option<Arc<Event>> {
     if event.is_build {
         return None;
     }
+
     Some(match event.action.split_once(": ") {
         Some((action @ ("exec_create" | "exec_start"), _)) => {
             Arc::new(Event { action: action.to_owned(), ..Event::clone(&event) })

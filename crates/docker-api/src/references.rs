@@ -47,9 +47,10 @@ impl ClusterReferences {
             let request = FindReferencesRequest { images: batch.to_vec(), volumes: Vec::new() };
             referenced.extend(self.find(request).await?.images.into_keys());
         }
-        let is_referenced =
-            |image: &&ImageSummary| image_names(image).any(|name| referenced.contains(&name));
-        Ok(images.iter().filter(is_referenced).map(|image| image.id.clone()).collect())
+
+        let referenced_images =
+            images.iter().filter(|image| image_names(image).any(|name| referenced.contains(&name)));
+        Ok(referenced_images.map(|image| image.id.clone()).collect())
     }
 
     /// Returns the subset of the volumes that a service refers to.
@@ -69,6 +70,7 @@ impl ClusterReferences {
             async move { client.release_volume(request).await }
         };
         let Err(status) = self.call(release).await else { return Ok(()) };
+
         match status.code() {
             Code::NotFound => Ok(()),
             Code::FailedPrecondition | Code::PermissionDenied => {
@@ -100,11 +102,12 @@ impl ClusterReferences {
                     .unwrap_or_else(|_| Err(Status::unavailable("no manager responded in time"))),
                 Err(status) => Err(status),
             };
-            match result {
-                Err(status)
-                    if matches!(status.code(), Code::Unavailable | Code::Unknown)
-                        && Instant::now() + RETRY_DELAY < deadline => {}
-                result => return result.map(Response::into_inner),
+
+            let is_transient = result
+                .as_ref()
+                .is_err_and(|status| matches!(status.code(), Code::Unavailable | Code::Unknown));
+            if !is_transient || Instant::now() + RETRY_DELAY >= deadline {
+                return result.map(Response::into_inner);
             }
             sleep(RETRY_DELAY).await;
         }

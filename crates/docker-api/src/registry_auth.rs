@@ -29,6 +29,7 @@ pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth
     let Some([username, password, identity_token]) = parse_credentials(fields)? else {
         return Ok(None);
     };
+
     // Ignore the client's server address: credentials are sent only to the image's registry.
     let registry =
         ImageRef::parse(image).map_err(|error| Error::invalid(error.to_string()))?.registry;
@@ -41,6 +42,7 @@ pub fn for_all_registries(
 ) -> Result<BTreeMap<String, swarm_image::RegistryAuth>> {
     let json = decode_header(headers, CONFIG_HEADER).unwrap_or_default();
     let entries: BTreeMap<String, Value> = serde_json::from_slice(&json).unwrap_or_default();
+
     let mut auths = BTreeMap::new();
     for (address, entry) in entries {
         let fields = Fields::parse(entry.to_string().as_bytes()).ok();
@@ -71,17 +73,23 @@ fn decode_header(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
 fn parse_credentials(fields: Option<Fields>) -> Result<Option<[String; 3]>> {
     let Some(mut fields) = fields else { return Ok(None) };
     fields.reject_if_set("registrytoken")?;
-    let [mut username, mut password, encoded, identity_token] =
-        ["username", "password", "auth", "identitytoken"]
-            .map(|key| fields.string(key).unwrap_or_default());
+
+    let mut username = fields.string("username").unwrap_or_default();
+    let mut password = fields.string("password").unwrap_or_default();
+    let identity_token = fields.string("identitytoken").unwrap_or_default();
+
+    // `auth` is an alternative to the first two: `USER:PASSWORD` in base64.
+    let encoded = fields.string("auth").unwrap_or_default();
     let pair = base64::engine::general_purpose::STANDARD.decode(encoded).unwrap_or_default();
     if username.is_empty()
         && let Some((user, secret)) = String::from_utf8_lossy(&pair).split_once(':')
     {
-        (username, password) = (user.to_owned(), secret.to_owned());
+        username = user.to_owned();
+        password = secret.to_owned();
     }
+
     let credentials = [username, password, identity_token];
-    Ok(Some(credentials).filter(|values| values.iter().any(|value| !value.is_empty())))
+    Ok(if credentials.iter().all(String::is_empty) { None } else { Some(credentials) })
 }
 
 #[cfg(test)]

@@ -107,14 +107,11 @@ impl Match {
     /// Finds the first matching route. `HEAD` requests fall back to the `GET` routes. The path is matched before it is
     /// decoded, so an encoded literal or slash never selects a route.
     pub fn new(routes: &'static [Route], method: &Method, path: &str) -> Self {
-        let find = |method: &Method| {
-            let mut routes = routes.iter().filter(|route| route.method == *method);
-            routes.find_map(|route| Some((route, capture(route.pattern, path)?)))
-        };
-        let found = match *method {
-            Method::HEAD => find(method).or_else(|| find(&Method::GET)),
-            _ => find(method),
-        };
+        let mut found = find_route(routes, method, path);
+        if found.is_none() && *method == Method::HEAD {
+            found = find_route(routes, &Method::GET, path);
+        }
+
         let (route, name) = found.unzip();
         let name = percent_decode_str(name.unwrap_or_default()).decode_utf8_lossy().into_owned();
         Self { method: method.clone(), path: path.to_owned(), route, name }
@@ -142,16 +139,32 @@ impl std::fmt::Display for Match {
     }
 }
 
+/// Returns the first route that matches, and the value of its wildcard.
+fn find_route<'p>(
+    routes: &'static [Route],
+    method: &Method,
+    path: &'p str,
+) -> Option<(&'static Route, &'p str)> {
+    routes
+        .iter()
+        .filter(|route| route.method == *method)
+        .find_map(|route| Some((route, capture(route.pattern, path)?)))
+}
+
 /// Returns the part of `path` that the wildcard matches, or an empty string if the pattern has no wildcard. Returns
 /// `None` if the path does not match.
 fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     let Some((prefix, rest)) = pattern.split_once('*') else {
         return (pattern == path).then_some("");
     };
-    let (matches_multiple_segments, suffix) =
-        rest.strip_prefix('*').map_or((false, rest), |suffix| (true, suffix));
+    let allows_slashes = rest.starts_with('*');
+    let suffix = rest.strip_prefix('*').unwrap_or(rest);
+
     let name = path.strip_prefix(prefix)?.strip_suffix(suffix)?;
-    (!name.is_empty() && (matches_multiple_segments || !name.contains('/'))).then_some(name)
+    if name.is_empty() || (name.contains('/') && !allows_slashes) {
+        return None;
+    }
+    Some(name)
 }
 
 /// Extractor for [`Match::name`]. Replaces axum's extractor of the same name, which requires axum's path matching.
@@ -162,8 +175,9 @@ impl<S: Sync, T: From<String>> FromRequestParts<S> for Path<T> {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
-        let unmatched = || Error::new(StatusCode::INTERNAL_SERVER_ERROR, "request was not routed");
-        let matched = parts.extensions.get::<Match>().ok_or_else(unmatched)?;
+        let Some(matched) = parts.extensions.get::<Match>() else {
+            return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, "request was not routed"));
+        };
         if percent_decode_str(&matched.path).decode_utf8().is_err() {
             return Err(Error::invalid(format!("invalid path {}: expected UTF-8", matched.path)));
         }

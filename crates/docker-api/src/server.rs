@@ -48,10 +48,12 @@ pub async fn serve<E: Listener>(listener: E, routers: Routers, cancel: Cancellat
     let listener = Arc::new(listener);
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let connections = TaskTracker::new();
+
     while let Some(accepted) = cancel.run_until_cancelled(accept(&*listener, &permits)).await {
         match accepted {
             Ok((incoming, permit)) => {
-                let (listener, routers) = (listener.clone(), routers.clone());
+                let listener = listener.clone();
+                let routers = routers.clone();
                 let cancel = cancel.clone();
                 connections.spawn(async move {
                     handle_connection(&*listener, incoming, routers, cancel).await;
@@ -64,6 +66,7 @@ pub async fn serve<E: Listener>(listener: E, routers: Routers, cancel: Cancellat
             }
         }
     }
+
     connections.close();
     connections.wait().await;
 }
@@ -85,12 +88,15 @@ async fn handle_connection<E: Listener>(
 ) {
     let admitted = cancel.run_until_cancelled(listener.admit(incoming)).await;
     let Some(mut client) = admitted.flatten() else { return };
-    let (account, evicted) = (client.account.clone(), client.evicted.clone());
+
+    let account = client.account.clone();
+    let evicted = client.evicted.clone();
     let serve_client = async move {
         let routes = routers.select(client.access, client.user.take());
         let hangup_socket = E::dup_socket(&client.stream);
         serve_connection(client, hangup_socket, routes, cancel).await;
     };
+
     match account {
         // Watch for eviction outside the account's runtime. A throttled task would notice it late, and would occupy the
         // connection slot until then.
@@ -109,6 +115,7 @@ async fn route_request(
         let Ok(response) = routes.oneshot(request).await;
         response
     };
+
     let Some(account) = account else { return handler(request.map(Body::new)).await };
     let result = account.serve(Protocol::Http, request, |request| handler(request.map(Body::new)));
     match result.await {
@@ -130,17 +137,21 @@ pub async fn serve_connection<S>(
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let ClientConn { stream, account, is_busy, evicted, .. } = client;
-    let (detects_hangup, hangup) = (hangup_socket.is_some(), Hangup::new(hangup_socket));
+    let detects_hangup = hangup_socket.is_some();
+    let hangup = Hangup::new(hangup_socket);
+
     let upgrade_hangup = hangup.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
         if request.headers().contains_key(UPGRADE) {
             request.extensions_mut().insert(upgrade_hangup.clone());
         }
+
         is_busy.store(true, Ordering::Relaxed);
         let response = route_request(routes.clone(), account.clone(), DrainOnDrop::wrap(request));
         let is_busy = is_busy.clone();
         async move { Ok::<_, Infallible>(mark_idle_when_sent(response.await, is_busy)) }
     });
+
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .half_close(detects_hangup)
@@ -149,6 +160,7 @@ pub async fn serve_connection<S>(
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = pin!(connection);
+
     let result = tokio::select! {
         result = connection.as_mut() => result,
         () = hangup.wait() => return,
@@ -182,6 +194,7 @@ fn mark_idle_when_sent(response: Response, is_busy: Arc<AtomicBool>) -> Response
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response;
     }
+
     let guard = BusyGuard(is_busy);
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {

@@ -27,10 +27,16 @@ impl Api {
     /// Returns the endpoint of a running task container on a local network.
     pub fn task_endpoint(&self, container: &ContainerState, network_id: &str) -> Option<Endpoint> {
         let task_id = container.task_labels()?.get(TASK_LABEL)?;
-        let address = self.containers().sandboxes().address(network_id, task_id);
-        let endpoint =
-            || Endpoint { network: network_id.to_owned(), address, ..Endpoint::default() };
-        (address.is_some() && container.phase == Phase::Running).then(endpoint)
+        let address = self.containers().sandboxes().address(network_id, task_id)?;
+        if container.phase != Phase::Running {
+            return None;
+        }
+
+        Some(Endpoint {
+            network: network_id.to_owned(),
+            address: Some(address),
+            ..Endpoint::default()
+        })
     }
 
     /// Returns the task containers on a local network and the standalone containers on any network, with their endpoints.

@@ -27,7 +27,8 @@ impl User {
 
     /// Returns a 403 error that denies `action` to this user.
     pub fn permission_denied(&self, action: &str) -> Error {
-        let (name, role) = (&self.client.name, self.client.role().as_str());
+        let name = &self.client.name;
+        let role = self.client.role().as_str();
         let permissions = self.client.describe_permissions();
         let message =
             format!("{action} is not permitted for client {name}: role {role} may {permissions}");

@@ -58,17 +58,21 @@ struct VersionedRouter {
 /// Serves `routes` with and without a version prefix. Handlers can read the [`Version`] from the request extensions.
 /// `product` is the version in the `Server` header.
 pub fn router(routes: Router, product: &str, is_experimental: bool) -> Router {
-    let headers = [
+    let values = [
         ("api-version", MAX_VERSION.to_string()),
         ("docker-experimental", is_experimental.to_string()),
         ("ostype", "linux".to_owned()),
         ("server", format!("Docker/{product} (linux)")),
     ];
-    let to_header = |(name, value): (&'static str, String)| {
+
+    let mut headers = HeaderMap::new();
+    for (name, value) in values {
         // Versions contain only letters, digits and dots, so no header is dropped.
-        Some((HeaderName::from_static(name), HeaderValue::try_from(value).ok()?))
-    };
-    let headers = headers.into_iter().filter_map(to_header).collect();
+        if let Ok(value) = HeaderValue::try_from(value) {
+            headers.insert(HeaderName::from_static(name), value);
+        }
+    }
+
     Router::new().fallback(dispatch).with_state(VersionedRouter { routes, headers })
 }
 
@@ -84,6 +88,7 @@ async fn dispatch(State(versioned): State<VersionedRouter>, mut request: Request
             Err(error) => error.into_response(),
         }
     };
+
     response.headers_mut().extend(versioned.headers);
     response
 }
@@ -94,6 +99,7 @@ fn collapse_slashes(uri: &Uri) -> Option<String> {
     if !uri.path().contains("//") {
         return None;
     }
+
     let segments: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     Some(format!("/{}{query}", segments.join("/")))
@@ -105,6 +111,7 @@ async fn to_json_error(response: Response) -> Response {
     if !response.status().is_client_error() || !content_type.starts_with(b"text/plain") {
         return response;
     }
+
     let status = response.status();
     // If the body cannot be read, the status alone is sufficient.
     let text = to_bytes(response.into_body(), MAX_ERROR_SIZE).await.unwrap_or_default();
@@ -126,7 +133,11 @@ fn strip_version(request: &mut Request) -> Result<(), Error> {
              please upgrade your client to a newer version"
         )));
     }
-    let target = uri.query().map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"));
+
+    let target = match uri.query() {
+        Some(query) => format!("{path}?{query}"),
+        None => path.to_owned(),
+    };
     *request.uri_mut() =
         Uri::try_from(target).map_err(|error| Error::invalid(error.to_string()))?;
     request.extensions_mut().insert(version);
@@ -135,13 +146,15 @@ fn strip_version(request: &mut Request) -> Result<(), Error> {
 
 /// Splits a path into its version and the remainder. The version defaults to [`MAX_VERSION`].
 fn split_version(path: &str) -> (Version, &str) {
-    let parse = || {
-        let (version, rest) = path.strip_prefix("/v")?.split_once('/')?;
-        let (major, minor) = version.split_once('.')?;
-        let version = Version { major: major.parse().ok()?, minor: minor.parse().ok()? };
-        Some((version, &path[path.len() - rest.len() - 1..]))
-    };
-    parse().unwrap_or((MAX_VERSION, path))
+    parse_version_prefix(path).unwrap_or((MAX_VERSION, path))
+}
+
+/// Splits `/v1.44/info` into the version and `/info`.
+fn parse_version_prefix(path: &str) -> Option<(Version, &str)> {
+    let path = path.strip_prefix("/v")?;
+    let (version, rest) = path.split_at(path.find('/')?);
+    let (major, minor) = version.split_once('.')?;
+    Some((Version { major: major.parse().ok()?, minor: minor.parse().ok()? }, rest))
 }
 
 #[cfg(test)]

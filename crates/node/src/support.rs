@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use swarm_docker_api::SupportCollector;
+use swarm_docker_api::{SupportCollector, SupportError};
 use swarm_docker_types::support::{Report, Section};
 use swarm_manager::Manager;
 use swarm_support_bundle::{CommandOutputs, Sources};
@@ -28,8 +28,8 @@ pub fn collector(membership: &Arc<Membership>) -> SupportCollector {
         let (membership, lock) = (membership.clone(), lock.clone());
         Box::pin(async move {
             match timeout(TIMEOUT, collect(membership, lock, section)).await {
-                Ok(result) => result.map_err(|error| format!("{error:#}")),
-                Err(_) => Err(format!("collection timed out after {} s", TIMEOUT.as_secs())),
+                Ok(result) => result.map_err(|error| SupportError::Component(error.into())),
+                Err(_) => Err(SupportError::TimedOut(TIMEOUT)),
             }
         })
     })

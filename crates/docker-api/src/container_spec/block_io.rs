@@ -68,23 +68,27 @@ pub fn discard_unsupported(limits: &mut Vec<DeviceLimit>) -> Vec<String> {
 
 /// Converts the limits for an inspect response.
 pub fn to_docker(limits: &[DeviceLimit]) -> BlockIo {
-    let of_kind = |kind| limits.iter().filter(move |limit| limit.kind == kind);
-    let path = |limit: &DeviceLimit| limit.path.to_string_lossy().into_owned();
-    let rates = |kind| {
-        let device = |limit: &DeviceLimit| ThrottleDevice { path: path(limit), rate: limit.value };
-        non_empty::<Vec<_>>(of_kind(kind).map(device).collect())
-    };
-    let weights = of_kind(LimitKind::Weight).map(|limit| WeightDevice {
-        path: path(limit),
-        weight: u16::try_from(limit.value).unwrap_or(u16::MAX),
-    });
+    let weights =
+        limits.iter().filter(|limit| limit.kind == LimitKind::Weight).map(|limit| WeightDevice {
+            path: limit.path.to_string_lossy().into_owned(),
+            weight: u16::try_from(limit.value).unwrap_or(u16::MAX),
+        });
+
     BlockIo {
         weights: non_empty::<Vec<_>>(weights.collect()),
-        read_bps: rates(LimitKind::ReadBps),
-        write_bps: rates(LimitKind::WriteBps),
-        read_iops: rates(LimitKind::ReadIops),
-        write_iops: rates(LimitKind::WriteIops),
+        read_bps: throttled_devices(limits, LimitKind::ReadBps),
+        write_bps: throttled_devices(limits, LimitKind::WriteBps),
+        read_iops: throttled_devices(limits, LimitKind::ReadIops),
+        write_iops: throttled_devices(limits, LimitKind::WriteIops),
     }
+}
+
+fn throttled_devices(limits: &[DeviceLimit], kind: LimitKind) -> Option<Vec<ThrottleDevice>> {
+    let devices = limits.iter().filter(|limit| limit.kind == kind).map(|limit| ThrottleDevice {
+        path: limit.path.to_string_lossy().into_owned(),
+        rate: limit.value,
+    });
+    non_empty(devices.collect())
 }
 
 #[cfg(test)]

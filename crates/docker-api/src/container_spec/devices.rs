@@ -23,9 +23,11 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
     let count = request.number::<i32>("Count")?.unwrap_or(0);
     let capabilities = request.string_lists("Capabilities")?;
     request.reject_if_set("Options")?;
+
     if count != 0 && !names.is_empty() {
         return Err(Error::invalid("cannot set both Count and DeviceIDs on device request"));
     }
+
     // The Docker CLI sends -1 to request all GPUs.
     let count = u32::try_from(count).unwrap_or(0);
     if count > gpu::MAX_COUNT {
@@ -34,27 +36,32 @@ pub(super) fn parse(mut request: Fields) -> Result<DeviceRequest> {
             gpu::MAX_COUNT
         )));
     }
+
     if driver == "cdi" {
         return match names.iter().find(|name| !cdi::is_qualified_name(name)) {
             Some(name) => Err(Error::invalid(format!("invalid CDI device name {name:?}"))),
             None => Ok(DeviceRequest::Named(names)),
         };
     }
+
     let formatted: Vec<String> =
         capabilities.iter().map(|set| format!("[{}]", set.join(" "))).collect();
     let error_message = format!(
         "could not select device driver \"{driver}\" with capabilities: [{}]",
         formatted.join(" ")
     );
-    let is_gpu = |set: &Vec<String>| {
-        set.iter().any(|capability| capability == "gpu")
-            && set.iter().all(|capability| gpu::CAPABILITIES.contains(&capability.as_str()))
-    };
+
     let request = GpuRequest { driver, count, device_ids: names };
-    if request.kinds().next().is_none() || !capabilities.iter().any(is_gpu) {
+    if request.kinds().next().is_none() || !capabilities.iter().any(|set| selects_gpu(set)) {
         return Err(Error::invalid(error_message));
     }
     Ok(DeviceRequest::Gpus(request.device_names(), error_message))
+}
+
+/// Returns whether a set of capabilities includes `gpu`, and nothing that a GPU lacks.
+fn selects_gpu(capabilities: &[String]) -> bool {
+    capabilities.iter().any(|capability| capability == "gpu")
+        && capabilities.iter().all(|capability| gpu::CAPABILITIES.contains(&capability.as_str()))
 }
 
 /// Resolves requests to fully qualified CDI device names. Performs blocking disk I/O.

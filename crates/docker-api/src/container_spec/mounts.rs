@@ -6,10 +6,43 @@ mod short_syntax;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use swarm_docker_types::wire::decode::DecodeError;
 use swarm_engine::{ContainerSpec, Mount, MountKind, MountOptions, clean_path, mount_flags};
+use swarm_spec::mount::MountError;
 
 use crate::error::{Error, Result};
 use crate::fields::Fields;
+
+/// The reason why a mount is invalid. The messages are Docker's.
+#[derive(Debug, thiserror::Error)]
+enum InvalidMount {
+    #[error("invalid specification: destination can't be '/'")]
+    TargetIsRoot,
+    #[error("invalid mount path: '{0}' mount path must be absolute")]
+    RelativePath(String),
+    #[error("field {0} must not be empty")]
+    EmptyField(&'static str),
+    #[error("field {0} must not be specified")]
+    UnexpectedField(&'static str),
+    #[error("must not set ReadOnly mode when using anonymous volumes")]
+    ReadOnlyAnonymousVolume,
+    #[error("mount type unknown")]
+    UnknownType,
+    #[error("invalid propagation mode: {0}")]
+    Propagation(String),
+    #[error("invalid option: {0}")]
+    TmpfsOption(String),
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error(transparent)]
+    Options(#[from] MountError),
+}
+
+impl From<InvalidMount> for Error {
+    fn from(error: InvalidMount) -> Self {
+        Self::invalid(error.to_string())
+    }
+}
 
 /// The mounts that a container inherits from other containers.
 #[derive(Debug, Default)]
@@ -31,59 +64,73 @@ pub(super) fn parse(
     for bind in host_config.strings("Binds")? {
         spec.mounts.push(short_syntax::parse(&bind, &spec.volume_driver)?);
     }
+
     let mut tmpfs_targets = BTreeSet::new();
     for (target, options) in host_config.string_map("Tmpfs")? {
         let mount = parse_tmpfs(&target, &options)?;
         tmpfs_targets.insert(mount.target.clone());
         spec.mounts.push(mount);
     }
+
     for fields in host_config.objects("Mounts")? {
         let mount = long_syntax::parse(fields)?;
-        spec.mounts.extend(Some(mount).filter(|mount| !tmpfs_targets.contains(&mount.target)));
+        // An entry of `Tmpfs` takes precedence.
+        if !tmpfs_targets.contains(&mount.target) {
+            spec.mounts.push(mount);
+        }
     }
+
     // Use a set, because a request may contain hundreds of thousands of volumes.
     let mut targets = BTreeSet::new();
-    if let Some(mount) = spec.mounts.iter().find(|mount| !targets.insert(mount.target.clone())) {
-        return Err(Error::invalid(format!("Duplicate mount point: {}", mount.target.display())));
+    for mount in &spec.mounts {
+        if !targets.insert(mount.target.clone()) {
+            let message = format!("Duplicate mount point: {}", mount.target.display());
+            return Err(Error::invalid(message));
+        }
     }
+
+    // Entries of `Config.Volumes` become anonymous volumes, unless their target is already in use.
     let mut replaceable = BTreeSet::new();
     for (target, _) in body.named_objects("Volumes")? {
-        let target = parse_target(&format!("/{target}")).map_err(Error::invalid)?;
+        let target = parse_target(&format!("/{target}"))?;
         if !targets.contains(&target) && replaceable.insert(target.clone()) {
             let options = MountOptions { mode: Some(String::new()), ..MountOptions::default() };
             let kind = MountKind::anonymous_volume(&spec.volume_driver);
             spec.mounts.push(Mount { target, kind, options });
         }
     }
+
     let containers = host_config.strings("VolumesFrom")?;
     let containers = containers.iter().map(|text| short_syntax::parse_volumes_from(text));
     Ok(VolumesFrom { containers: containers.collect::<Result<_>>()?, replaceable })
 }
 
 /// Validates and cleans a mount target.
-fn parse_target(target: &str) -> Result<PathBuf, String> {
+fn parse_target(target: &str) -> Result<PathBuf, InvalidMount> {
     let path = parse_absolute(target)?;
     if path.parent().is_none() {
-        return Err("invalid specification: destination can't be '/'".to_owned());
+        return Err(InvalidMount::TargetIsRoot);
     }
     Ok(path)
 }
 
-fn parse_absolute(path: &str) -> Result<PathBuf, String> {
+fn parse_absolute(path: &str) -> Result<PathBuf, InvalidMount> {
     if path.starts_with('/') {
         return Ok(clean_path(path));
     }
-    Err(format!("invalid mount path: '{path}' mount path must be absolute"))
+    Err(InvalidMount::RelativePath(path.to_owned()))
 }
 
 /// Parses an entry of `Tmpfs`, whose options are in mount(8) syntax.
 fn parse_tmpfs(target: &str, text: &str) -> Result<Mount> {
-    let target = parse_target(target).map_err(Error::invalid)?;
+    let target = parse_target(target)?;
+
     let options: Vec<String> =
         text.split(',').filter(|option| !option.is_empty()).map(str::to_owned).collect();
     if let Some(option) = options.iter().find(|option| !mount_flags::is_tmpfs_option(option)) {
         return Err(Error::invalid(format!("invalid tmpfs option \"{option}\"")));
     }
+
     let kind = MountKind::Tmpfs { size: None, mode: None, options };
     Ok(Mount { target, kind, options: MountOptions { is_unlisted: true, ..Default::default() } })
 }

@@ -22,43 +22,55 @@ pub(super) fn parse(
     spec: &mut ContainerSpec,
     settings: &mut ContainerSettings,
 ) -> Result<UnsetModes> {
-    let invalid = |key: &str, mode: &str| Error::invalid(format!("invalid {key} mode: {mode}"));
-    let container = |key: &str, mode: &str| {
-        let name = mode.strip_prefix(CONTAINER_PREFIX).filter(|name| !name.is_empty());
-        name.map(str::to_owned).ok_or_else(|| invalid(key, mode))
-    };
     let mut unset = UnsetModes::default();
+
     match host_config.string("PidMode")?.as_str() {
         "" | "private" => {}
         "host" => spec.pid = Sharing::Host,
-        mode => settings.pid = Some(container("PID", mode)?),
+        mode => settings.pid = Some(parse_container_mode("PID", mode)?),
     }
+
     match host_config.string("IpcMode")?.as_str() {
         "" => unset.ipc = true,
         "private" => {}
         "host" => spec.ipc = Sharing::Host,
         "none" => spec.shm = SharedMemory::None,
         "shareable" => spec.shm = SharedMemory::Shareable,
-        mode => spec.shm = SharedMemory::Container(container("IPC", mode)?),
+        mode => spec.shm = SharedMemory::Container(parse_container_mode("IPC", mode)?),
     }
+
     match host_config.string("UTSMode")?.as_str() {
         "" => {}
         "host" if has_custom_hostname(spec) => {
             return Err(Error::invalid("conflicting options: hostname and the UTS mode"));
         }
         "host" => spec.uts = Sharing::Host,
-        mode => return Err(invalid("UTS", mode)),
+        mode => return Err(invalid_mode("UTS", mode)),
     }
+
     match host_config.string("CgroupnsMode")?.as_str() {
         "" => unset.cgroup = true,
         "private" => {}
         "host" => spec.cgroup = Sharing::Host,
-        mode => return Err(invalid("cgroup namespace", mode)),
+        mode => return Err(invalid_mode("cgroup namespace", mode)),
     }
+
     match host_config.string("UsernsMode")?.as_str() {
         "" | "host" => Ok(unset),
-        mode => Err(invalid("USER", mode)),
+        mode => Err(invalid_mode("USER", mode)),
     }
+}
+
+/// Returns the container in a mode of the form `container:NAME`.
+fn parse_container_mode(namespace: &str, mode: &str) -> Result<String> {
+    match mode.strip_prefix(CONTAINER_PREFIX) {
+        Some(name) if !name.is_empty() => Ok(name.to_owned()),
+        _ => Err(invalid_mode(namespace, mode)),
+    }
+}
+
+fn invalid_mode(namespace: &str, mode: &str) -> Error {
+    Error::invalid(format!("invalid {namespace} mode: {mode}"))
 }
 
 /// Returns whether the request has a hostname that conflicts with a shared namespace.
@@ -69,9 +81,12 @@ pub(super) fn has_custom_hostname(spec: &ContainerSpec) -> bool {
 /// Returns whether `name` is a short container ID or the host's name, which inspect reports if no hostname was requested.
 fn is_default_hostname(name: &str) -> bool {
     const SHORT_ID_LEN: usize = 12;
-    let host_name = || std::fs::read_to_string("/proc/sys/kernel/hostname");
-    (name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        || host_name().is_ok_and(|host_name| host_name.trim_end() == name)
+    if name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return true;
+    }
+
+    std::fs::read_to_string("/proc/sys/kernel/hostname")
+        .is_ok_and(|host_name| host_name.trim_end() == name)
 }
 
 impl UnsetModes {
@@ -81,6 +96,7 @@ impl UnsetModes {
             let is_legacy = api < Version::new(1, 40);
             spec.shm = if is_legacy { SharedMemory::Shareable } else { config.default_shm.clone() };
         }
+
         if self.cgroup {
             let is_host = !cgroup::is_unified() && (spec.privileged || api < Version::new(1, 41));
             spec.cgroup =
@@ -99,9 +115,12 @@ pub fn resolve_containers(
         SharedMemory::Container(name) => Some(name),
         _ => None,
     };
+
     for name in settings.pid.iter_mut().chain(ipc) {
-        let missing = |_| Error::invalid(format!("No such container: {name}"));
-        *name = engine.inspect(name.trim_start_matches('/')).map_err(missing)?.id;
+        let Ok(container) = engine.inspect(name.trim_start_matches('/')) else {
+            return Err(Error::invalid(format!("No such container: {name}")));
+        };
+        *name = container.id;
     }
     Ok(())
 }

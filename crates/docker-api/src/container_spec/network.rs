@@ -44,53 +44,73 @@ pub(super) fn parse(
             .ok()
             .map(|name| name.trim_end().to_owned());
     }
+
     parse_ports(body, host_config, settings)?;
     settings.dns.nameservers = host_config.strings("Dns")?;
     settings.dns.search = host_config.strings("DnsSearch")?;
     settings.dns.options = host_config.strings("DnsOptions")?;
+
     for line in host_config.strings("ExtraHosts")? {
-        let invalid = || Error::invalid(format!("bad format for add-host: \"{line}\""));
-        let (name, address) = line.split_once([':', '=']).ok_or_else(invalid)?;
-        let address = address.trim_matches(['[', ']']);
-        if address != HOST_GATEWAY && address.parse::<IpAddr>().is_err() {
-            return Err(Error::invalid(format!("invalid IP address in add-host: \"{address}\"")));
-        }
-        settings.hosts.push((name.to_owned(), address.to_owned()));
+        settings.hosts.push(parse_extra_host(&line)?);
     }
+
     settings.links = parse_links(host_config.strings("Links")?);
     check_mode_conflicts(spec, settings)?;
     if body.flag("NetworkDisabled")? {
         settings.network = NetworkMode::None;
     }
+
     let mut endpoints = Vec::new();
     for (name, configs) in body.object("NetworkingConfig")?.named_objects("EndpointsConfig")? {
-        endpoints.push((name, parse_endpoint(configs.into_iter().next().unwrap_or_default())?));
+        let config = configs.into_iter().next().unwrap_or_default();
+        endpoints.push((name, parse_endpoint(config)?));
     }
     if settings.network != NetworkMode::Private {
         return Ok(Vec::new());
     }
+    put_primary_network_first(&mut endpoints, mode);
+
+    // Clients may also set the MAC address in `Config`.
+    if let Some(mac) = parse_mac(&body.string("MacAddress")?)?
+        && let Some((_, primary)) = endpoints.first_mut()
+    {
+        primary.mac = primary.mac.or(Some(mac));
+    }
+
+    Ok(endpoints)
+}
+
+/// Moves the endpoint of the network that `NetworkMode` names to the front, or adds it there.
+fn put_primary_network_first(endpoints: &mut Vec<(String, Endpoint)>, mode: String) {
     let is_default = DEFAULT_BRIDGE_MODES.contains(&mode.as_str());
     let primary =
         if is_default { swarm_sandbox::network::DEFAULT_NETWORK_NAME.to_owned() } else { mode };
-    let is_primary = |(name, _): &(String, Endpoint)| {
+
+    let position = endpoints.iter().position(|(name, _)| {
         *name == primary || (is_default && DEFAULT_BRIDGE_MODES.contains(&name.as_str()))
-    };
-    match endpoints.iter().position(is_primary) {
+    });
+    match position {
         Some(index) => {
-            let entry = endpoints.remove(index);
-            endpoints.insert(0, (primary, entry.1));
+            let (_, endpoint) = endpoints.remove(index);
+            endpoints.insert(0, (primary, endpoint));
         }
         // The client listed its networks only in `EndpointsConfig`, so do not add the default bridge.
         None if is_default && !endpoints.is_empty() => {}
         None => endpoints.insert(0, (primary, Endpoint::default())),
     }
-    // Clients may also set the MAC address in `Config`.
-    if let (Some(mac), Some((_, primary))) =
-        (parse_mac(&body.string("MacAddress")?)?, endpoints.first_mut())
-    {
-        primary.mac = primary.mac.or(Some(mac));
+}
+
+/// Parses `NAME:ADDRESS` or `NAME=ADDRESS`. The address may be in brackets.
+fn parse_extra_host(line: &str) -> Result<(String, String)> {
+    let Some((name, address)) = line.split_once([':', '=']) else {
+        return Err(Error::invalid(format!("bad format for add-host: \"{line}\"")));
+    };
+
+    let address = address.trim_matches(['[', ']']);
+    if address != HOST_GATEWAY && address.parse::<IpAddr>().is_err() {
+        return Err(Error::invalid(format!("invalid IP address in add-host: \"{address}\"")));
     }
-    Ok(endpoints)
+    Ok((name.to_owned(), address.to_owned()))
 }
 
 /// Rejects settings that cannot apply because the container does not own its network namespace.
@@ -105,6 +125,7 @@ fn check_mode_conflicts(spec: &ContainerSpec, settings: &ContainerSettings) -> R
         let message = "invalid network mode: invalid container format container:<name|id>";
         return Err(Error::invalid(message));
     }
+
     let publishes = settings.publish_all || !settings.ports.is_empty();
     let conflicts = [
         (super::namespaces::has_custom_hostname(spec), "hostname and the network mode"),
@@ -128,21 +149,25 @@ fn parse_mac(text: &str) -> Result<Option<[u8; 6]>> {
     if text.is_empty() {
         return Ok(None);
     }
-    let octets = text.split([':', '-']).map(|byte| u8::from_str_radix(byte, 16).ok());
-    let bytes = octets.collect::<Option<Vec<u8>>>().and_then(|bytes| bytes.try_into().ok());
-    let is_unicast = |mac: &[u8; 6]| mac[0] & 1 == 0;
-    let invalid = || Error::invalid(format!("invalid MAC address: {text}"));
-    bytes.filter(is_unicast).map(Some).ok_or_else(invalid)
+
+    let octets: Option<Vec<u8>> =
+        text.split([':', '-']).map(|octet| u8::from_str_radix(octet, 16).ok()).collect();
+    match octets.and_then(|octets| <[u8; 6]>::try_from(octets).ok()) {
+        // The lowest bit of the first octet marks a multicast address.
+        Some(mac) if mac[0] & 1 == 0 => Ok(Some(mac)),
+        _ => Err(Error::invalid(format!("invalid MAC address: {text}"))),
+    }
 }
 
 /// Parses links of the form `NAME[:ALIAS]`, or `/NAME:/CONTAINER/ALIAS` as inspect shows them.
 fn parse_links(specs: Vec<String>) -> Vec<(String, String)> {
-    let parse_link = |text: String| {
-        let (name, alias) = text.split_once(':').unwrap_or((&text, &text));
+    let mut links = Vec::new();
+    for text in &specs {
+        let (name, alias) = text.split_once(':').unwrap_or((text, text));
         let alias = alias.rsplit('/').next().unwrap_or(alias);
-        (name.trim_start_matches('/').to_owned(), alias.to_owned())
-    };
-    specs.into_iter().map(parse_link).collect()
+        links.push((name.trim_start_matches('/').to_owned(), alias.to_owned()));
+    }
+    links
 }
 
 /// Parses an `EndpointConfig` object.
@@ -151,6 +176,7 @@ pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     let options = config.string_map("DriverOpts")?;
     let interface = parse_interface(&options, config.number("GwPriority")?.unwrap_or(0))?;
     let link_local = ipam.strings("LinkLocalIPs")?;
+
     Ok(Endpoint {
         aliases: config.strings("Aliases")?,
         links: parse_links(config.strings("Links")?),
@@ -172,25 +198,28 @@ fn parse_interface(
     options: &BTreeMap<String, String>,
     gateway_priority: i32,
 ) -> Result<InterfaceOptions> {
-    let option = |key: &str| options.get(key).filter(|value| !value.is_empty());
-    let name = match option(INTERFACE_NAME_OPTION) {
+    let name = match options.get(INTERFACE_NAME_OPTION).filter(|name| !name.is_empty()) {
         None => InterfaceName::Default,
         Some(name) if is_valid_link_name(name) => InterfaceName::Exact(name.clone()),
         Some(name) => return Err(Error::invalid(format!("invalid interface name \"{name}\""))),
     };
-    let parse_sysctl = |text: &str| {
-        InterfaceSysctl::parse(text).ok_or_else(|| {
-            Error::invalid(format!(
-                "unrecognised network interface sysctl '{text}': expected \
-                 net.X.Y.IFNAME.Z=V, where X is ipv4, ipv6 or mpls"
-            ))
-        })
+
+    let sysctls = match options.get(SYSCTLS_OPTION) {
+        Some(list) if !list.is_empty() => {
+            list.split(',').map(parse_sysctl).collect::<Result<_>>()?
+        }
+        _ => Vec::new(),
     };
-    let sysctls = option(SYSCTLS_OPTION).into_iter().flat_map(|list| list.split(','));
-    Ok(InterfaceOptions {
-        name,
-        gateway_priority,
-        sysctls: sysctls.map(parse_sysctl).collect::<Result<_>>()?,
+
+    Ok(InterfaceOptions { name, gateway_priority, sysctls })
+}
+
+fn parse_sysctl(text: &str) -> Result<InterfaceSysctl> {
+    InterfaceSysctl::parse(text).ok_or_else(|| {
+        Error::invalid(format!(
+            "unrecognised network interface sysctl '{text}': expected \
+             net.X.Y.IFNAME.Z=V, where X is ipv4, ipv6 or mpls"
+        ))
     })
 }
 
@@ -199,6 +228,7 @@ fn parse_address<A: FromStr>(text: &str, kind: &str) -> Result<Option<A>> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let message = format!("invalid endpoint settings: invalid {kind} address: {text}");
     text.parse().map(Some).map_err(|_| Error::invalid(message))
 }
@@ -213,17 +243,24 @@ fn parse_ports(
     for (name, _) in body.named_objects("ExposedPorts")? {
         settings.exposed.push(parse_port(&name)?);
     }
-    for (name, bindings) in host_config.named_objects("PortBindings")? {
+
+    for (name, mut bindings) in host_config.named_objects("PortBindings")? {
         let (target, protocol) = parse_port(&name)?;
+
+        let has_ipv4_binding =
+            bindings.iter().any(|binding| binding.peek("HostIp").is_none_or(|ip| ip != "::"));
+
         // A port without bindings is published on a dynamically assigned host port.
-        let default_binding = bindings.is_empty().then(Fields::default);
-        let has_ipv4 = |binding: &Fields| binding.peek("HostIp").is_none_or(|ip| ip != "::");
-        let skips_ipv6 = bindings.iter().any(has_ipv4);
-        for mut binding in bindings.into_iter().chain(default_binding) {
-            let (ip, range) = (binding.string("HostIp")?, binding.string("HostPort")?);
+        if bindings.is_empty() {
+            bindings.push(Fields::default());
+        }
+
+        for mut binding in bindings {
+            let ip = binding.string("HostIp")?;
+            let range = binding.string("HostPort")?;
             let host_ip = match ip.as_str() {
                 // Ports are published on IPv4 only, so a pair of wildcard bindings yields one port.
-                "::" if skips_ipv6 => continue,
+                "::" if has_ipv4_binding => continue,
                 "" | "::" => None,
                 ip => Some(ip.parse::<IpAddr>().map_err(|_| {
                     Error::invalid(format!("invalid port specification: invalid IP {ip}"))
@@ -238,13 +275,15 @@ fn parse_ports(
 
 /// Parses a host port (`8080`) or range (`8080-8090`). An empty string selects any available port.
 fn parse_host_ports(text: &str) -> Result<(u16, u16)> {
-    let invalid = || Error::invalid(format!("invalid port specification: \"{text}\""));
     if text.is_empty() {
         return Ok((0, 0));
     }
+
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let range = (first.parse().map_err(|_| invalid())?, last.parse().map_err(|_| invalid())?);
-    if range.0 <= range.1 { Ok(range) } else { Err(invalid()) }
+    match (first.parse(), last.parse()) {
+        (Ok(first), Ok(last)) if first <= last => Ok((first, last)),
+        _ => Err(Error::invalid(format!("invalid port specification: \"{text}\""))),
+    }
 }
 
 /// Parses a container port of the form `PORT[/PROTOCOL]`.

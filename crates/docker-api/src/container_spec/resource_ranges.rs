@@ -16,22 +16,33 @@ const MIN_CPU_QUOTA: i64 = 1_000;
 
 /// Validates the requested values without consuming them. Type errors are reported when the values are parsed.
 pub(super) fn validate(request: &Fields) -> Result<()> {
-    let number = |key: &str| request.peek(key).and_then(Value::as_i64).unwrap_or(0);
-    let shares = number("CpuShares");
+    let shares = peek_number(request, "CpuShares");
     if shares < 0 {
         let message = format!("invalid CPU shares ({shares}): value must be a positive integer");
         return Err(Error::invalid(message));
     }
-    if number("IOMaximumBandwidth") != 0 || number("IOMaximumIOps") != 0 {
+
+    if peek_number(request, "IOMaximumBandwidth") != 0 || peek_number(request, "IOMaximumIOps") != 0
+    {
         let message = "invalid option: QoS maximum bandwidth and IOPs are not supported on linux";
         return Err(Error::invalid(message));
     }
-    let error = memory_error(number).or_else(|| cpu_error(number));
-    error.map_or(Ok(()), |message| Err(Error::invalid(message)))
+
+    match memory_error(request).or_else(|| cpu_error(request)) {
+        Some(message) => Err(Error::invalid(message)),
+        None => Ok(()),
+    }
 }
 
-fn memory_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
-    let (memory, reservation) = (number("Memory"), number("MemoryReservation"));
+/// Returns an integer field without consuming it, or 0 if it is missing or has another type.
+pub(super) fn peek_number(request: &Fields, key: &str) -> i64 {
+    request.peek(key).and_then(Value::as_i64).unwrap_or(0)
+}
+
+fn memory_error(request: &Fields) -> Option<&'static str> {
+    let memory = peek_number(request, "Memory");
+    let reservation = peek_number(request, "MemoryReservation");
+
     if memory != 0 && memory < MIN_MEMORY {
         Some("Minimum memory limit allowed is 6MB")
     } else if (1..MIN_MEMORY).contains(&reservation) {
@@ -43,9 +54,13 @@ fn memory_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
     }
 }
 
-fn cpu_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
-    let (nano_cpus, period, quota) = (number("NanoCpus"), number("CpuPeriod"), number("CpuQuota"));
-    let realtime_period = number("CpuRealtimePeriod");
+fn cpu_error(request: &Fields) -> Option<&'static str> {
+    let nano_cpus = peek_number(request, "NanoCpus");
+    let period = peek_number(request, "CpuPeriod");
+    let quota = peek_number(request, "CpuQuota");
+    let realtime_period = peek_number(request, "CpuRealtimePeriod");
+    let realtime_runtime = peek_number(request, "CpuRealtimeRuntime");
+
     if nano_cpus > 0 && period > 0 {
         Some("Conflicting options: Nano CPUs and CPU Period cannot both be set")
     } else if nano_cpus > 0 && quota > 0 {
@@ -54,7 +69,7 @@ fn cpu_error(number: impl Fn(&str) -> i64) -> Option<&'static str> {
         Some("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
     } else if (1..MIN_CPU_QUOTA).contains(&quota) {
         Some("CPU cfs quota can not be less than 1ms (i.e. 1000)")
-    } else if realtime_period != 0 && number("CpuRealtimeRuntime") > realtime_period {
+    } else if realtime_period != 0 && realtime_runtime > realtime_period {
         Some("cpu real-time runtime cannot be higher than cpu real-time period")
     } else {
         None

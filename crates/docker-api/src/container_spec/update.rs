@@ -1,12 +1,12 @@
 //! Parses the request body of `/containers/{id}/update`.
 
 use axum::http::StatusCode;
-use serde_json::Value;
 use swarm_engine::Resources;
 use swarm_standalone::restart::RestartPolicy;
 
 use super::limits::parse_resources;
 use super::parse_restart_policy;
+use super::resource_ranges::peek_number;
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::version::Version;
@@ -29,14 +29,18 @@ pub fn parse_update(
     current: &Resources,
     auto_remove: bool,
 ) -> Result<ContainerUpdate> {
-    let policy = body.optional_object("RestartPolicy")?;
-    let has_name = |policy: &Fields| policy.peek("Name").is_some_and(|name| name != "");
-    let restart = policy.filter(has_name).map(parse_restart_policy).transpose()?;
+    let restart = match body.optional_object("RestartPolicy")? {
+        Some(policy) if policy.peek("Name").is_some_and(|name| name != "") => {
+            Some(parse_restart_policy(policy)?)
+        }
+        _ => None,
+    };
     if auto_remove && restart.is_some_and(|policy| policy != RestartPolicy::Never) {
         let message =
             "Restart policy cannot be updated because AutoRemove is enabled for the container";
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     // The swap limit keeps its value when only the memory limit changes.
     let default_swap = current.memory.map(|memory| memory.cast_signed().saturating_mul(2));
     let mut current =
@@ -44,40 +48,49 @@ pub fn parse_update(
     if let Some(message) = find_conflict(&body, &current) {
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     // Unlike in a create request, 0 removes the limit.
-    let pids = body.number::<i64>("PidsLimit")?.filter(|_| version >= OPTIONAL_PIDS_LIMIT);
-    current.pids = pids.map(|limit| limit.max(0)).or(current.pids);
+    if let Some(limit) = body.number::<i64>("PidsLimit")?
+        && version >= OPTIONAL_PIDS_LIMIT
+    {
+        current.pids = Some(limit.max(0));
+    }
+
     Ok(ContainerUpdate { resources: parse_resources(&mut body, current)?, restart })
 }
 
 /// Returns the message for a requested limit that conflicts with a current one.
 fn find_conflict(body: &Fields, current: &Resources) -> Option<String> {
-    let number = |key: &str| body.peek(key).and_then(Value::as_i64).unwrap_or(0);
     let has_quota = current.cpu_quota.is_some_and(|quota| quota > 0);
-    let cpu_conflict = [
+    let cpu_conflicts = [
         ("NanoCpus", "Nano CPUs", current.cpu_period.is_some(), "CPU Period"),
         ("NanoCpus", "Nano CPUs", has_quota, "CPU Quota"),
         ("CpuPeriod", "CPU Period", current.nano_cpus.is_some(), "NanoCPUs"),
         ("CpuQuota", "CPU Quota", current.nano_cpus.is_some(), "NanoCPUs"),
-    ]
-    .into_iter()
-    .find(|(key, _, is_set, _)| *is_set && number(key) > 0);
-    if let Some((_, requested, _, existing)) = cpu_conflict {
-        return Some(format!(
-            "Conflicting options: {requested} cannot be updated as {existing} has already been set"
-        ));
+    ];
+    for (key, requested, is_set, existing) in cpu_conflicts {
+        if is_set && peek_number(body, key) > 0 {
+            return Some(format!(
+                "Conflicting options: {requested} cannot be updated as {existing} has already \
+                 been set"
+            ));
+        }
     }
-    let exceeds_swap = current.memory_swap.is_some_and(|swap| swap > 0 && number("Memory") > swap);
-    (exceeds_swap && number("MemorySwap") == 0).then(|| {
-        "Memory limit should be smaller than already set memoryswap limit, update the memoryswap \
-         at the same time"
-            .to_owned()
-    })
+
+    let memory = peek_number(body, "Memory");
+    let exceeds_swap = current.memory_swap.is_some_and(|swap| swap > 0 && memory > swap);
+    if exceeds_swap && peek_number(body, "MemorySwap") == 0 {
+        let message = "Memory limit should be smaller than already set memoryswap limit, update \
+                       the memoryswap at the same time";
+        return Some(message.to_owned());
+    }
+
+    None
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -15,6 +15,7 @@ pub(super) fn parse(path: &str) -> Result<Option<String>> {
             excerpt(path)
         )));
     }
+
     let mut components = Vec::new();
     for component in path.split('/') {
         match component {

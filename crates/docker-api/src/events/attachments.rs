@@ -35,6 +35,7 @@ impl AttachmentTracker {
     ) {
         let Ok(container) = engine.inspect(id) else { return };
         let attachments = Attachments::from_container(&container, containers);
+
         for (network, name) in &attachments.networks {
             attachments.emit(events, network_event("connect", network, name, id));
         }
@@ -42,6 +43,7 @@ impl AttachmentTracker {
             let event = volume_event("mount", name, id).with("destination", target);
             attachments.emit(events, event.with("propagation", "").with("read/write", is_writable));
         }
+
         self.0.insert(id.to_owned(), attachments);
     }
 
@@ -55,9 +57,11 @@ impl AttachmentTracker {
     ) {
         let recorded = self.0.remove(id).unwrap_or_default();
         // Prefer the current state, because the container may have disconnected from networks.
-        let current =
-            engine.inspect(id).map(|container| Attachments::from_container(&container, containers));
-        let attachments = current.unwrap_or(recorded);
+        let attachments = match engine.inspect(id) {
+            Ok(container) => Attachments::from_container(&container, containers),
+            Err(_) => recorded,
+        };
+
         for (network, name) in &attachments.networks {
             attachments.emit(events, network_event("disconnect", network, name, id));
         }
@@ -73,19 +77,21 @@ impl Attachments {
     }
 
     fn from_container(container: &ContainerState, containers: &Containers) -> Self {
-        let endpoints = NetworkMembership::from_container(container).endpoints.into_iter();
-        let networks = endpoints.filter_map(|endpoint| containers.network(&endpoint.network).ok());
-        let to_volume = |mount: &PlanMount| match mount {
-            PlanMount::Bind { volume: Some(name), target, read_only, .. } => {
-                Some((name.clone(), target.to_string_lossy().into_owned(), !read_only))
+        let mut networks = Vec::new();
+        for endpoint in NetworkMembership::from_container(container).endpoints {
+            if let Ok(network) = containers.network(&endpoint.network) {
+                networks.push((network.id, network.name));
             }
-            _ => None,
-        };
-        Self {
-            is_build: container.is_build(),
-            networks: networks.map(|network| (network.id, network.name)).collect(),
-            volumes: container.plan().mounts.iter().filter_map(to_volume).collect(),
         }
+
+        let mut volumes = Vec::new();
+        for mount in &container.plan().mounts {
+            if let PlanMount::Bind { volume: Some(name), target, read_only, .. } = mount {
+                volumes.push((name.clone(), target.to_string_lossy().into_owned(), !read_only));
+            }
+        }
+
+        Self { is_build: container.is_build(), networks, volumes }
     }
 }
 

@@ -23,17 +23,23 @@ const INITIAL_VERSION: u64 = 1;
 
 /// Emits events for cluster changes while this node is a manager.
 pub async fn forward_events(client: &Client, events: &EventBus) {
-    let (client, mut watch) = (client.clone().with_replica_reads(), new_watch());
+    let client = client.clone().with_replica_reads();
+    let mut watch = new_watch();
     let mut volumes = VolumeEvents::default();
+
     loop {
         match watch.next(&client).await {
             Ok(message) => {
                 let now = unix_nanos(SystemTime::now());
                 volumes.sync(&client, message.resync).await;
+
                 for change in &message.events {
-                    let converted = convert(change, now).into_iter();
-                    converted.chain(volumes.apply(change, now)).for_each(|e| events.emit(e));
+                    let object_event = convert(change, now);
+                    for event in object_event.into_iter().chain(volumes.apply(change, now)) {
+                        events.emit(event);
+                    }
                 }
+
                 if let Some(tasks) = volumes.take_changed_selectors() {
                     watch.set_selectors(object_selectors().chain(tasks).collect());
                 }
@@ -41,7 +47,8 @@ pub async fn forward_events(client: &Client, events: &EventBus) {
             Err(status) => {
                 if status.code() == Code::FailedPrecondition {
                     // The node is not in a cluster and may join a different one.
-                    (watch, volumes) = (new_watch(), VolumeEvents::default());
+                    watch = new_watch();
+                    volumes = VolumeEvents::default();
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -73,50 +80,52 @@ fn new_watch() -> Watch {
 
 /// Converts a watch event. `now` is used as the time of removals, which carry no timestamp.
 fn convert(event: &WatchEvent, now: i64) -> Option<Event> {
-    let (object, previous) = (event.object.as_ref()?, event.previous.as_ref());
+    let object = event.object.as_ref()?;
+    let previous = event.previous.as_ref();
     let new_event = |kind, id: &str, name: &str, meta: &Option<Meta>| {
         let (action, time_nano) = action_and_time(event.action(), meta.as_ref(), now);
-        Some(Event::new(kind, action, id, Scope::Swarm, time_nano).with("name", name))
+        Event::new(kind, action, id, Scope::Swarm, time_nano).with("name", name)
     };
+
     if let Some(node) = Node::from_object(object) {
         let name = if node.name().is_empty() { node.hostname() } else { node.name() };
-        let base = new_event("node", &node.id, name, &node.meta)?;
-        return Some(match previous.and_then(Node::from_object) {
-            Some(previous) if only_volumes_differ(previous, node) => return None,
-            Some(previous) => with_node_changes(base, previous, node),
-            None => base,
-        });
+        let base = new_event("node", &node.id, name, &node.meta);
+        return match previous.and_then(Node::from_object) {
+            Some(previous) if only_volumes_differ(previous, node) => None,
+            Some(previous) => Some(with_node_changes(base, previous, node)),
+            None => Some(base),
+        };
     }
+
     if let Some(service) = Service::from_object(object) {
-        let base = new_event("service", &service.id, service.name(), &service.meta)?;
-        return Some(match previous.and_then(Service::from_object) {
+        let base = new_event("service", &service.id, service.name(), &service.meta);
+        return match previous.and_then(Service::from_object) {
             Some(previous) if only_vulnerabilities_differ(previous, service) => {
-                return vulnerability_event(base, previous, service);
+                vulnerability_event(base, previous, service)
             }
-            Some(previous) => with_service_changes(base, previous, service),
-            None => base,
-        });
+            Some(previous) => Some(with_service_changes(base, previous, service)),
+            None => Some(base),
+        };
     }
+
     if let Some(network) = Network::from_object(object) {
         // Read the name from the spec, because a network pending deletion no longer reports one.
-        let annotations =
-            network.spec.as_ref().and_then(|annotations| annotations.annotations.as_ref());
+        let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
         let name = annotations.map_or("", |annotations| annotations.name.as_str());
-        return new_event("network", &network.id, name, &network.meta);
+        return Some(new_event("network", &network.id, name, &network.meta));
     }
+
     if let Some(secret) = Secret::from_object(object) {
-        return new_event("secret", &secret.id, secret.name(), &secret.meta);
+        return Some(new_event("secret", &secret.id, secret.name(), &secret.meta));
     }
+
     if let Some(stack) = Stack::from_object(object) {
-        return stack_sync::event(
-            event.action(),
-            previous.and_then(Stack::from_object),
-            stack,
-            now,
-        );
+        let previous = previous.and_then(Stack::from_object);
+        return stack_sync::event(event.action(), previous, stack, now);
     }
+
     let config = Config::from_object(object)?;
-    new_event("config", &config.id, config.name(), &config.meta)
+    Some(new_event("config", &config.id, config.name(), &config.meta))
 }
 
 /// Returns whether only the node's volume inventory changed, which is not part of a Docker node.
@@ -135,8 +144,13 @@ fn only_vulnerabilities_differ(previous: &Service, service: &Service) -> bool {
 
 /// Turns the update of a service into a `vulnerability` event if a scan found new critical vulnerabilities.
 fn vulnerability_event(mut event: Event, previous: &Service, service: &Service) -> Option<Event> {
-    let latest = |s: &Service| s.critical_vulnerabilities.as_ref()?.alerts.last().cloned();
-    let alert = latest(service).filter(|alert| latest(previous).as_ref() != Some(alert))?;
+    let alert = service.critical_vulnerabilities.as_ref()?.alerts.last()?;
+    let previous_alert =
+        previous.critical_vulnerabilities.as_ref().and_then(|found| found.alerts.last());
+    if previous_alert == Some(alert) {
+        return None;
+    }
+
     "vulnerability".clone_into(&mut event.action);
     let event = event.with("severity", "critical").with("count", alert.count.to_string());
     Some(event.with("ids", alert.ids.join(",")))
@@ -154,37 +168,40 @@ fn action_and_time(action: ChangeAction, meta: Option<&Meta>, now: i64) -> (&'st
 
 /// Adds attributes for changes to the node's availability, role and state.
 fn with_node_changes(event: Event, previous: &Node, node: &Node) -> Event {
-    let availability = |node: &Node| {
-        let spec = node.spec.as_ref().map(NodeSpec::availability);
-        json::node::availability(spec.unwrap_or_default())
-    };
-    let state = |node: &Node| {
-        let status = node.status.as_ref().map(NodeStatus::state);
-        json::node::state(status.unwrap_or_default())
-    };
     event
-        .with_change("availability", availability(previous), availability(node))
+        .with_change("availability", node_availability(previous), node_availability(node))
         .with_change("role", json::node::role(previous.role()), json::node::role(node.role()))
-        .with_change("state", state(previous), state(node))
+        .with_change("state", node_state(previous), node_state(node))
+}
+
+fn node_availability(node: &Node) -> &'static str {
+    json::node::availability(node.spec.as_ref().map(NodeSpec::availability).unwrap_or_default())
+}
+
+fn node_state(node: &Node) -> &'static str {
+    json::node::state(node.status.as_ref().map(NodeStatus::state).unwrap_or_default())
 }
 
 /// Adds attributes for changes to the service's image, replica count and update state.
 fn with_service_changes(event: Event, previous: &Service, service: &Service) -> Event {
-    let image = |service: &Service| {
-        let container = service.spec.as_ref().and_then(|spec| spec.container());
-        container.map_or_else(String::new, |container| container.image.clone())
-    };
-    let event = event.with_change("image", image(previous), image(service));
-    let event = match (previous.replicas(), service.replicas()) {
-        (Some(old), Some(new)) => event.with_change("replicas", old, new),
-        _ => event,
-    };
-    let state = |service: &Service| json::service::update_state(service.update_state());
-    match (state(previous), state(service)) {
+    let mut event = event.with_change("image", service_image(previous), service_image(service));
+
+    if let (Some(old), Some(new)) = (previous.replicas(), service.replicas()) {
+        event = event.with_change("replicas", old, new);
+    }
+
+    let old_state = json::service::update_state(previous.update_state());
+    let new_state = json::service::update_state(service.update_state());
+    match (old_state, new_state) {
         (_, "") => event,
         ("", new) => event.with("updatestate.new", new),
         (old, new) => event.with_change("updatestate", old, new),
     }
+}
+
+fn service_image(service: &Service) -> &str {
+    let container = service.spec.as_ref().and_then(|spec| spec.container());
+    container.map_or("", |container| &container.image)
 }
 
 #[cfg(test)]

@@ -9,11 +9,15 @@ use super::{Event, EventBus, Scope};
 
 /// Emits container events until the engine shuts down.
 pub async fn forward_events(engine: &Engine, containers: &Containers, events: &EventBus) {
-    let (mut receiver, mut attachments) = (engine.subscribe_events(), AttachmentTracker::default());
+    let mut receiver = engine.subscribe_events();
+    let mut attachments = AttachmentTracker::default();
+
     loop {
         match receiver.recv().await {
             Ok(event) => {
-                let (id, action) = (event.id.clone(), event.action.clone());
+                let id = event.id.clone();
+                let action = event.action.clone();
+
                 if action == ContainerAction::Start {
                     attachments.on_start(engine, containers, &id, events);
                 }
@@ -41,6 +45,7 @@ fn convert(event: ContainerEvent) -> Event {
         base.is_build = event.image.is_empty();
         base.with("image", &event.image).with("name", &event.name)
     };
+
     match event.action {
         ContainerAction::Create => new_event("create"),
         ContainerAction::Start => new_event("start"),

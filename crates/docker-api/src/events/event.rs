@@ -49,8 +49,15 @@ pub struct Event {
 impl Event {
     /// Creates an event with no attributes.
     pub fn new(kind: &'static str, action: &str, id: &str, scope: Scope, time_nano: i64) -> Self {
-        let (action, id) = (action.to_owned(), id.to_owned());
-        Self { kind, action, id, attributes: BTreeMap::new(), scope, time_nano, is_build: false }
+        Self {
+            kind,
+            action: action.to_owned(),
+            id: id.to_owned(),
+            attributes: BTreeMap::new(),
+            scope,
+            time_nano,
+            is_build: false,
+        }
     }
 
     /// Creates a local event with the current time and no attributes.
@@ -78,9 +85,10 @@ impl Event {
 
     /// Creates the events for an image that a build has stored: `create`, and `tag` for each name.
     pub fn for_built_image(image: &swarm_builder::BuiltImage) -> impl Iterator<Item = Self> {
-        let event = |action, name: &String| Self::for_image(action, &image.id, name, &image.labels);
-        let tags = image.names.iter().map(move |name| event("tag", name));
-        std::iter::once(event("create", &image.id)).chain(tags)
+        let create = Self::for_image("create", &image.id, &image.id, &image.labels);
+        let tags =
+            image.names.iter().map(|name| Self::for_image("tag", &image.id, name, &image.labels));
+        std::iter::once(create).chain(tags)
     }
 
     /// Creates the event for a prune that has freed `reclaimed` bytes.
@@ -90,16 +98,17 @@ impl Event {
 
     /// Creates the event for a configuration reload of the daemon `id`. Lists are JSON arrays, as in Docker.
     pub fn for_reload(id: &str, node: &NodeDescription, registries: &RegistryAccess) -> Self {
-        let array = |items: Vec<String>| serde_json::to_string(&items).unwrap_or_default();
-        let labels = node.engine.iter().flat_map(|engine| &engine.labels);
+        let engine_labels = node.engine.iter().flat_map(|engine| &engine.labels);
+        let labels = engine_labels.map(|(key, value)| format!("{key}={value}"));
         let insecure = registries.insecure.iter().map(ToString::to_string);
         let mirrors = registries.mirrors.iter().map(swarm_image::Mirror::url);
+
         Self::local("daemon", "reload", id)
             .with("name", &node.hostname)
             .with("debug", tracing::enabled!(tracing::Level::DEBUG))
-            .with("labels", array(labels.map(|(key, value)| format!("{key}={value}")).collect()))
-            .with("insecure-registries", array(insecure.collect()))
-            .with("registry-mirrors", array(mirrors.collect()))
+            .with("labels", json_array(labels))
+            .with("insecure-registries", json_array(insecure))
+            .with("registry-mirrors", json_array(mirrors))
     }
 
     /// Adds an attribute.
@@ -119,22 +128,29 @@ impl Event {
     /// Converts the event to Docker's JSON format. Container and image events also include the legacy `status`, `id` and
     /// `from` fields for older clients.
     pub fn to_message(&self) -> EventMessage {
-        let legacy = |text: &str| match self.kind {
-            "container" | "image" => text.to_owned(),
-            _ => String::new(),
-        };
-        EventMessage {
-            status: legacy(&self.action),
-            id: legacy(&self.id),
-            from: legacy(self.attributes.get("image").map_or("", String::as_str)),
+        let mut message = EventMessage {
+            status: String::new(),
+            id: String::new(),
+            from: String::new(),
             kind: self.kind.to_owned(),
             action: self.action.clone(),
             actor: Actor { id: self.id.clone(), attributes: self.attributes.clone() },
             scope: self.scope.as_str().to_owned(),
             time: self.time_nano.div_euclid(1_000_000_000),
             time_nano: self.time_nano,
+        };
+
+        if matches!(self.kind, "container" | "image") {
+            message.status.clone_from(&self.action);
+            message.id.clone_from(&self.id);
+            message.from = self.attributes.get("image").cloned().unwrap_or_default();
         }
+        message
     }
+}
+
+fn json_array(items: impl Iterator<Item = String>) -> String {
+    serde_json::to_string(&items.collect::<Vec<_>>()).unwrap_or_default()
 }
 
 #[cfg(test)]

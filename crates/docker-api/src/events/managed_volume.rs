@@ -32,7 +32,9 @@ pub struct VolumeEvents {
     volumes: BTreeMap<String, (String, String)>,
     /// Services with named volumes, by ID. The values map each slot to the creation index of its first task that ran.
     services: BTreeMap<String, BTreeMap<u64, u64>>,
+    /// Whether the maps are complete, because the objects have been listed.
     is_listed: bool,
+    /// Whether services were added or removed since the task selectors were last taken.
     has_new_selectors: bool,
 }
 
@@ -42,6 +44,7 @@ impl VolumeEvents {
         if self.is_listed && !missed_changes {
             return;
         }
+
         self.is_listed = false;
         match timeout(LIST_TIMEOUT, Self::list(client)).await {
             Ok(Ok(state)) => *self = state,
@@ -52,17 +55,25 @@ impl VolumeEvents {
 
     async fn list(client: &Client) -> Result<Self, CallError> {
         let mut state = Self { is_listed: true, ..Self::default() };
+
         let summaries = call!(client, list_volumes, ListVolumesRequest::default())?.volumes;
-        summaries.iter().filter_map(|s| s.volume.as_ref()).for_each(|v| state.record_volume(v));
+        for volume in summaries.iter().filter_map(|summary| summary.volume.as_ref()) {
+            state.record_volume(volume);
+        }
+
         let request = ListServicesRequest { omit_history: true, ..Default::default() };
         for service in call!(client, list_services, request)?.services {
             state.record_service(&service, false);
         }
+
         if !state.services.is_empty() {
             let service_ids = state.filtered_service_ids().unwrap_or_default();
             let request = ListTasksRequest { service_ids, ..Default::default() };
-            call!(client, list_tasks, request)?.tasks.iter().for_each(|t| state.record_task(t));
+            for task in &call!(client, list_tasks, request)?.tasks {
+                state.record_task(task);
+            }
         }
+
         Ok(state)
     }
 
@@ -73,39 +84,50 @@ impl VolumeEvents {
 
     /// Returns the selectors for the tasks with named volumes, if they changed since the last call.
     pub fn take_changed_selectors(&mut self) -> Option<Vec<WatchSelector>> {
-        let of_service = |service_id| WatchSelector { service_id, ..select_all(Kind::Task) };
-        std::mem::take(&mut self.has_new_selectors).then(|| match self.filtered_service_ids() {
-            Some(ids) => ids.into_iter().map(of_service).collect(),
-            None => vec![select_all(Kind::Task)],
-        })
+        if !std::mem::take(&mut self.has_new_selectors) {
+            return None;
+        }
+
+        let Some(service_ids) = self.filtered_service_ids() else {
+            return Some(vec![select_all(Kind::Task)]);
+        };
+        let selectors = service_ids
+            .into_iter()
+            .map(|service_id| WatchSelector { service_id, ..select_all(Kind::Task) });
+        Some(selectors.collect())
     }
 
     /// Records a change and returns its events. `now` is the time of removals.
     pub fn apply(&mut self, change: &WatchEvent, now: i64) -> Vec<Event> {
         let Some(object) = &change.object else { return Vec::new() };
-        let (previous, is_removed) =
-            (change.previous.as_ref(), change.action() == ChangeAction::Removed);
-        let time = |meta: Option<&Meta>| {
-            let updated_at = meta.filter(|_| !is_removed).and_then(|meta| meta.updated_at);
-            updated_at.as_ref().map_or(now, to_nanos)
-        };
+        let previous = change.previous.as_ref();
+        let is_removed = change.action() == ChangeAction::Removed;
+
         if let Some(volume) = Volume::from_object(object) {
-            let time = time(volume.meta());
+            let time = if is_removed { now } else { update_time(volume.meta(), now) };
             if is_removed || volume.pending_delete {
-                let removed = self.volumes.remove(&volume.id);
-                return removed.iter().map(|(name, _)| event("remove", name, time)).collect();
+                return match self.volumes.remove(&volume.id) {
+                    Some((name, _)) => vec![event("remove", &name, time)],
+                    None => Vec::new(),
+                };
             }
+
             self.record_volume(volume);
             return volume_events(previous.and_then(Volume::from_object), volume, time);
         }
+
         if let Some(node) = Node::from_object(object) {
             let previous = previous.and_then(Node::from_object);
-            return self.node_events(previous, node, is_removed, time(node.meta()));
+            let time = if is_removed { now } else { update_time(node.meta(), now) };
+            return self.node_events(previous, node, is_removed, time);
         }
-        if let Some(task) = Task::from_object(object).filter(|_| !is_removed) {
+
+        if !is_removed && let Some(task) = Task::from_object(object) {
             self.record_task(task);
-            return self.task_events(previous.and_then(Task::from_object), task, time(task.meta()));
+            let previous = previous.and_then(Task::from_object);
+            return self.task_events(previous, task, update_time(task.meta(), now));
         }
+
         if let Some(service) = Service::from_object(object) {
             self.record_service(service, is_removed);
         }
@@ -152,30 +174,50 @@ impl VolumeEvents {
             Some(true) if !node.is_down() => ("available", "node has returned"),
             _ => return Vec::new(),
         };
-        let names = self.volumes.values().filter(|(_, node_id)| *node_id == node.id);
-        let events = names.map(|(name, _)| event(action, name, time));
-        events.map(|event| event.with("node", node.hostname()).with("reason", reason)).collect()
+
+        let mut events = Vec::new();
+        for (name, node_id) in self.volumes.values() {
+            if *node_id == node.id {
+                let event = event(action, name, time);
+                events.push(event.with("node", node.hostname()).with("reason", reason));
+            }
+        }
+        events
     }
 
     /// Returns an event for each volume that was created for the task although its data exists, or existed, on another node.
     fn task_events(&self, previous: Option<&Task>, task: &Task, time: i64) -> Vec<Event> {
+        // If an earlier task ran in this slot, it used volumes with the same names.
         let first = self.services.get(&task.service_id).and_then(|slots| slots.get(&task.slot));
         let is_replacement = first.is_some_and(|first| *first < task.created_index());
-        let has_remote_copy = |name: &String| {
-            let mut volumes = self.volumes.values();
-            volumes.any(|(other, node_id)| other == name && *node_id != task.node_id)
-        };
         let reported = previous.map_or(&[][..], created_volumes);
-        let names = created_volumes(task).iter().filter(|name| !reported.contains(name));
-        let names = names.filter(|name| is_replacement || has_remote_copy(name));
-        let to_event = |name: &String| {
-            event("recreate", name, time)
-                .with("task", task.slot_name())
-                .with("node.id", &task.node_id)
-                .with("reason", "task started on a new, empty volume")
-        };
-        names.map(to_event).collect()
+
+        let mut events = Vec::new();
+        for name in created_volumes(task) {
+            if reported.contains(name) {
+                continue;
+            }
+            if is_replacement || self.exists_on_other_node(name, &task.node_id) {
+                let event = event("recreate", name, time)
+                    .with("task", task.slot_name())
+                    .with("node.id", &task.node_id)
+                    .with("reason", "task started on a new, empty volume");
+                events.push(event);
+            }
+        }
+        events
     }
+
+    fn exists_on_other_node(&self, name: &str, node_id: &str) -> bool {
+        self.volumes
+            .values()
+            .any(|(other_name, other_node)| other_name == name && other_node != node_id)
+    }
+}
+
+/// Returns the time of an object's last update in Unix nanoseconds, or `now` if it has none.
+fn update_time(meta: Option<&Meta>, now: i64) -> i64 {
+    meta.and_then(|meta| meta.updated_at.as_ref()).map_or(now, to_nanos)
 }
 
 fn has_named_volume(spec: Option<&TaskSpec>) -> bool {
@@ -192,47 +234,69 @@ fn event(action: &str, name: &str, time: i64) -> Event {
 }
 
 /// Adds the attributes that have a value.
-fn with_nonempty<const N: usize>(event: Event, attributes: [(&str, &str); N]) -> Event {
-    let attributes = attributes.into_iter().filter(|(_, value)| !value.is_empty());
-    attributes.fold(event, |event, (key, value)| event.with(key, value))
+fn with_nonempty(mut event: Event, attributes: &[(&str, &str)]) -> Event {
+    for (key, value) in attributes {
+        if !value.is_empty() {
+            event = event.with(key, value);
+        }
+    }
+    event
 }
 
 /// Returns the events for the creation or update of a volume.
 fn volume_events(previous: Option<&Volume>, volume: &Volume, time: i64) -> Vec<Event> {
-    let on_node = |action: &str, node: &str| {
-        with_nonempty(event(action, volume.name(), time), [("node", node)])
+    let mut events = match previous {
+        Some(previous) => update_events(previous, volume, time),
+        None => vec![event_on_node("create", volume, &volume.hostname, time)],
     };
-    let of_operation = |suffix: &str, operation: &VolumeOperation| {
-        let event = on_node(&format!("{}_{suffix}", operation.kind().noun()), &volume.hostname);
-        let VolumeOperation { id, reason, target, error, .. } = operation;
-        let attributes =
-            [("operation", id), ("reason", reason), ("target", target), ("error", error)];
-        with_nonempty(event, attributes.map(|(key, value)| (key, value.as_str())))
-    };
-    let mut events = Vec::new();
-    match previous {
-        None => events.push(on_node("create", &volume.hostname)),
-        Some(previous) => {
-            let ended = previous.operation.iter().filter_map(|running| {
-                volume.history.iter().find(|operation| operation.id == running.id)
-            });
-            events.extend(
-                ended.map(|op| of_operation("end", op).with("result", phase_name(op.phase()))),
-            );
-            if volume.node_id.is_empty() && volume.generation != previous.generation {
-                events.push(on_node("abandon", &previous.hostname));
-            }
-            let is_missing = |volume: &Volume| volume.condition() == VolumeCondition::Missing;
-            if is_missing(volume) && !is_missing(previous) {
-                let reason = "node no longer has the data";
-                events.push(on_node("unavailable", &volume.hostname).with("reason", reason));
-            }
-        }
+
+    if let Some(operation) = &volume.operation
+        && previous.is_none_or(|previous| previous.find_operation(&operation.id).is_none())
+    {
+        events.push(operation_event("start", volume, operation, time));
     }
-    let is_known = |id| previous.is_some_and(|previous| previous.find_operation(id).is_some());
-    let started = volume.operation.as_ref().filter(|operation| !is_known(&operation.id));
-    events.extend(started.map(|operation| of_operation("start", operation)));
     events
+}
+
+/// Returns the events for an operation that has ended, and for data that was abandoned or lost.
+fn update_events(previous: &Volume, volume: &Volume, time: i64) -> Vec<Event> {
+    let mut events = Vec::new();
+
+    if let Some(running) = &previous.operation
+        && let Some(ended) = volume.history.iter().find(|operation| operation.id == running.id)
+    {
+        let event = operation_event("end", volume, ended, time);
+        events.push(event.with("result", phase_name(ended.phase())));
+    }
+
+    if volume.node_id.is_empty() && volume.generation != previous.generation {
+        events.push(event_on_node("abandon", volume, &previous.hostname, time));
+    }
+
+    if volume.condition() == VolumeCondition::Missing
+        && previous.condition() != VolumeCondition::Missing
+    {
+        let event = event_on_node("unavailable", volume, &volume.hostname, time);
+        events.push(event.with("reason", "node no longer has the data"));
+    }
+
+    events
+}
+
+fn event_on_node(action: &str, volume: &Volume, hostname: &str, time: i64) -> Event {
+    with_nonempty(event(action, volume.name(), time), &[("node", hostname)])
+}
+
+/// Creates an event whose action is the kind of the operation, followed by `_start` or `_end`.
+fn operation_event(suffix: &str, volume: &Volume, operation: &VolumeOperation, time: i64) -> Event {
+    let action = format!("{}_{suffix}", operation.kind().noun());
+    let event = event_on_node(&action, volume, &volume.hostname, time);
+
+    let VolumeOperation { id, reason, target, error, .. } = operation;
+    with_nonempty(
+        event,
+        &[("operation", id), ("reason", reason), ("target", target), ("error", error)],
+    )
 }
 
 #[cfg(test)]

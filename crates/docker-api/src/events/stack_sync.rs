@@ -19,23 +19,35 @@ pub fn event(
         ChangeAction::Removed => (status(stack), None, now),
         _ => (previous.and_then(status), status(stack), updated_at.map_or(now, to_nanos)),
     };
-    let summary = |s: &FollowStatus| (s.state, s.applied_at, s.failure.clone());
-    if old.map(summary) == new.map(summary) {
+
+    let is_unchanged = match (old, new) {
+        (Some(old), Some(new)) => {
+            old.state == new.state && old.applied_at == new.applied_at && old.failure == new.failure
+        }
+        (None, None) => true,
+        _ => false,
+    };
+    if is_unchanged {
         return None;
     }
+
     let action = new.map_or("unfollow", |status| status.state().as_str());
     let event =
         Event::new("stack", action, &stack.id, Scope::Swarm, time).with("name", stack.name());
-    let commit = new.and_then(|status| match status.state() {
-        SyncState::Syncing => Some(status.syncing_commit.as_str()),
-        SyncState::Synced => Some(status.applied_commit.as_str()),
-        SyncState::Failed => status.failure.as_ref().map(|failure| failure.commit.as_str()),
+    match new.and_then(commit_of_state) {
+        Some(commit) => Some(event.with("commit", commit)),
+        None => Some(event),
+    }
+}
+
+/// Returns the commit that is being applied, was applied or was rejected, depending on the state.
+fn commit_of_state(status: &FollowStatus) -> Option<&str> {
+    match status.state() {
+        SyncState::Syncing => Some(&status.syncing_commit),
+        SyncState::Synced => Some(&status.applied_commit),
+        SyncState::Failed => Some(&status.failure.as_ref()?.commit),
         _ => None,
-    });
-    Some(match commit {
-        Some(commit) => event.with("commit", commit),
-        None => event,
-    })
+    }
 }
 
 fn status(stack: &Stack) -> Option<&FollowStatus> {

@@ -18,6 +18,7 @@ pub async fn forward_events(engine: &Engine, events: &EventBus) {
             }
             Err(RecvError::Closed) => return,
         };
+
         let action_name = match action {
             VolumeAction::Create => "create",
             VolumeAction::Destroy => "destroy",

@@ -7,11 +7,14 @@ const VALUE_BYTES: usize = 128;
 
 /// Returns the approximate size of `json` after parsing, in bytes, excluding string contents.
 pub fn estimate(json: &[u8]) -> usize {
-    let (mut total, mut is_in_string) = (0, false);
+    let mut total = 0;
+    let mut is_in_string = false;
+
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match (*byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,
+            // Skip the escaped character, which may be a quote.
             (b'\\', true) => {
                 bytes.next();
             }

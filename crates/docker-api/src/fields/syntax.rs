@@ -27,15 +27,24 @@ pub fn parse(json: &[u8]) -> Result<Value> {
             None => format!("invalid JSON: {error}"),
         })
     })?;
+
     deserializer.end().map_err(|_| Error::invalid("unexpected content after JSON"))?;
     Ok(value)
 }
 
 /// Describes a character that cannot start the key or value that is expected at the position of `error`.
 fn unexpected_character(json: &[u8], error: &serde_json::Error) -> Option<String> {
-    let lines = json.split_inclusive(|byte| *byte == b'\n').take(error.line().checked_sub(1)?);
-    let offset = lines.map(<[u8]>::len).sum::<usize>() + error.column().checked_sub(1)?;
-    let character = char::from(*json.get(offset).filter(|_| error.is_syntax())?);
+    if !error.is_syntax() {
+        return None;
+    }
+
+    // Lines and columns count from 1.
+    let preceding_lines =
+        json.split_inclusive(|byte| *byte == b'\n').take(error.line().checked_sub(1)?);
+    let line_start: usize = preceding_lines.map(<[u8]>::len).sum();
+    let offset = line_start + error.column().checked_sub(1)?;
+    let character = char::from(*json.get(offset)?);
+
     let expected = match json[..offset].trim_ascii_end().last() {
         Some(b'{') => "object key string",
         None | Some(b':' | b'[') => "value",

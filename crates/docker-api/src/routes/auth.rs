@@ -26,6 +26,7 @@ pub async fn check_credentials(
         password: body.string("password")?,
         identity_token: body.string("identitytoken")?,
     };
+
     let request = CheckRegistryAuthRequest { auth: Some(auth) };
     let result = api.client().images().check_registry_auth(request).await;
     result.map_err(|status| match status.code() {
@@ -33,5 +34,6 @@ pub async fn check_credentials(
         Code::PermissionDenied => Error::new(StatusCode::UNAUTHORIZED, status.message()),
         _ => status.into(),
     })?;
+
     Ok(Json(AuthResponse { status: "Login Succeeded".into(), ..AuthResponse::default() }))
 }

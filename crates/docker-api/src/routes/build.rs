@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::response::{Json, Response};
-use swarm_builder::{Builder, CacheRecord, Context, PrunePolicy};
+use swarm_builder::{Context, PrunePolicy};
 use swarm_docker_types::non_empty;
 use swarm_docker_types::system::{BuildCacheRecord, BuildPruneReport};
 use swarm_docker_types::time::rfc3339;
@@ -32,14 +32,16 @@ pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Re
     json_progress::respond(&api, |progress| async move {
         let api = &owned_api;
         let params = Params::parse(api, &query, &parts.headers).await;
+
         // Read the body even if the options are invalid: most clients read the response only after the upload.
         let has_context = params.as_ref().is_ok_and(|params| params.remote.is_empty());
         let context = receive_context(api, body, has_context).await?;
-        match params? {
-            params if request::is_version_2(&query) => {
-                trace_stream::build(api, &progress, &query, params, context).await
-            }
-            params => text_stream::build(api, &progress, params, context).await,
+
+        let params = params?;
+        if request::is_version_2(&query) {
+            trace_stream::build(api, &progress, &query, params, context).await
+        } else {
+            text_stream::build(api, &progress, params, context).await
         }
     })
     .await
@@ -69,35 +71,37 @@ pub async fn cancel(State(api): State<Api>, query: Query) -> Result<()> {
 pub async fn prune(State(api): State<Api>, query: Query) -> Result<Json<BuildPruneReport>> {
     let filters = query.filters(&["id", "until"])?;
     let until = filters.until()?;
-    let builder: &Builder = api.builder();
-    let keep_storage_params = ["keep-storage", "reserved-space", "max-used-space"];
-    let keep_storage = keep_storage_params
-        .iter()
-        .map(|name| query.get(name))
-        .find(|text| !["", "0"].contains(text));
-    let parse = |text: &str| {
-        text.parse().map_err(|_| {
-            Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
-        })
-    };
     let policy = PrunePolicy {
         include_shared: query.flag("all"),
         until: until.map(|nanos| u64::try_from(nanos / 1_000_000_000).unwrap_or(0)),
         id_prefixes: filters.values("id").to_vec(),
-        keep_bytes: keep_storage.map(parse).transpose()?,
+        keep_bytes: parse_keep_storage(&query)?,
     };
-    let (removed, freed) = builder.prune_cache(&policy).await.map_err(to_api_error)?;
+
+    let (removed, freed) = api.builder().prune_cache(&policy).await.map_err(to_api_error)?;
     api.events().emit(Event::for_prune("builder", freed));
     Ok(Json(BuildPruneReport { caches_deleted: non_empty(removed), space_reclaimed: freed }))
 }
 
+/// Parses the number of bytes to keep, for which the API has three parameters.
+fn parse_keep_storage(query: &Query) -> Result<Option<u64>> {
+    for name in ["keep-storage", "reserved-space", "max-used-space"] {
+        let text = query.get(name);
+        if text.is_empty() || text == "0" {
+            continue;
+        }
+
+        return text.parse().map(Some).map_err(|_| {
+            Error::invalid(format!("invalid keep-storage '{text}': expected a number of bytes"))
+        });
+    }
+    Ok(None)
+}
+
 /// Returns the build cache usage for `/system/df`.
 pub async fn cache_usage(api: &Api) -> Result<Vec<BuildCacheRecord>> {
-    let format_time = |seconds: u64| {
-        let time = UNIX_EPOCH + Duration::from_secs(seconds);
-        rfc3339(Some(&swarm_api::time::timestamp(time)))
-    };
-    let convert = |usage: CacheRecord| BuildCacheRecord {
+    let entries = api.builder().cache_records().await.map_err(to_api_error)?;
+    let records = entries.into_iter().map(|usage| BuildCacheRecord {
         id: usage.id,
         kind: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
         // The description contains the step's command line and build arguments.
@@ -108,7 +112,11 @@ pub async fn cache_usage(api: &Api) -> Result<Vec<BuildCacheRecord>> {
         created_at: format_time(usage.created),
         last_used_at: format_time(usage.last_used),
         usage_count: usage.usage_count,
-    };
-    let entries = api.builder().cache_records().await.map_err(to_api_error)?;
-    Ok(entries.into_iter().map(convert).collect())
+    });
+    Ok(records.collect())
+}
+
+fn format_time(unix_seconds: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_secs(unix_seconds);
+    rfc3339(Some(&swarm_api::time::timestamp(time)))
 }

@@ -1,5 +1,7 @@
 //! `/commit`: creates an image from a container.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -25,43 +27,40 @@ pub async fn commit(
     let inherited = api.engine().inherited_config(&container.id).await?;
     let config = parse_config(body)?.with_defaults(inherited);
     let mut config = swarm_builder::apply_changes(config, &query.get_all("changes"))?;
-    let exposed = ContainerSettings::from_container(&container).exposed;
-    let to_exposed_port =
-        |(to_exposed_port, protocol): (u16, swarm_standalone::host_config::Protocol)| {
-            (format!("{to_exposed_port}/{}", protocol.name()), Empty {})
-        };
-    config.exposed_ports.extend(exposed.into_iter().map(to_exposed_port));
+    for (port, protocol) in ContainerSettings::from_container(&container).exposed {
+        config.exposed_ports.insert(format!("{port}/{}", protocol.name()), Empty {});
+    }
+
     let repository = query.get("repo");
-    let event_comment = query.get("comment");
-    let (author, comment) = (query.get("author").to_owned(), query.get("comment").to_owned());
+    let comment = query.get("comment");
     let new_image = NewImage {
         name: (!repository.is_empty()).then(|| join_reference(repository, query.get("tag"))),
         config,
-        origin: Origin { author, comment, ..Origin::default() },
+        origin: Origin {
+            author: query.get("author").to_owned(),
+            comment: comment.to_owned(),
+            ..Origin::default()
+        },
         created: Some(now_rfc3339()),
         platform: None,
     };
+
     // Pause by default to get a consistent filesystem snapshot.
     let pause = query.get("pause").is_empty() || query.flag("pause");
     let image = api.engine().commit(&container.id, new_image, pause).await?;
+
     let labels = &image.config.labels;
     emit_event(&api, "create", &image.id, &image.id, labels);
-    image.repo_tags.iter().for_each(|tag| emit_event(&api, "tag", &image.id, tag, labels));
-    api.emit_container_event(
-        &container,
-        "commit",
-        &[("comment", event_comment), ("imageID", &image.id)],
-    );
+    for tag in &image.repo_tags {
+        emit_event(&api, "tag", &image.id, tag, labels);
+    }
+    api.emit_container_event(&container, "commit", &[("comment", comment), ("imageID", &image.id)]);
+
     Ok((StatusCode::CREATED, Json(IdResponse { id: image.id })))
 }
 
 /// Parses the request body, which overrides the container's configuration in the new image.
 fn parse_config(mut body: Fields) -> Result<ImageConfig> {
-    let read_keys = |body: &mut Fields, key| {
-        Ok::<_, crate::error::Error>(
-            body.named_objects(key)?.into_iter().map(|(key, _)| (key, Empty {})).collect(),
-        )
-    };
     Ok(ImageConfig {
         user: body.string("User")?,
         exposed_ports: read_keys(&mut body, "ExposedPorts")?,
@@ -80,4 +79,9 @@ fn parse_config(mut body: Fields) -> Result<ImageConfig> {
             .map(Into::into),
         ..ImageConfig::default()
     })
+}
+
+/// Reads a set, which Docker encodes as a map with empty objects as values.
+fn read_keys(body: &mut Fields, key: &str) -> Result<BTreeMap<String, Empty>> {
+    Ok(body.named_objects(key)?.into_iter().map(|(name, _)| (name, Empty {})).collect())
 }

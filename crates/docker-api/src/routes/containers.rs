@@ -23,6 +23,7 @@ mod task_host_config;
 pub mod wait;
 
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use axum::Extension;
@@ -32,7 +33,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use futures::{StreamExt, future};
 use swarm_api::time::{to_nanos, unix_nanos};
-use swarm_docker_types::container::{ContainerSummary, MountPoint};
+use swarm_docker_types::container::{ContainerSummary, EndpointSettings, MountPoint};
 use swarm_docker_types::time::{parse, rfc3339};
 use swarm_engine::{ContainerState, EngineError, LogLine, LogOptions, LogStream, Phase};
 use swarm_spec::filter::{BOOL_VALUES, FilterSet, Patterns, is_true};
@@ -91,15 +92,22 @@ pub async fn list_with_sizes(api: &Api) -> Vec<ContainerSummary> {
     let net_state = NetworkState::collect(api, &containers).await;
     let sizes = Sizes::measure(api, &containers).await;
     let now = unix_nanos(SystemTime::now());
-    let summarize = |c| inspect::summary(api, c, &net_state, sizes.get(c), now);
-    containers.iter().map(summarize).collect()
+    containers
+        .iter()
+        .map(|container| inspect::summary(api, container, &net_state, sizes.get(container), now))
+        .collect()
 }
 
 /// Looks up a container by name or ID.
 pub fn find(api: &Api, reference: &str) -> Result<ContainerState> {
     // Docker displays and accepts names with a leading slash.
     let name = reference.trim_start_matches('/');
-    match links::find_target(api, name).map_or_else(|| api.engine().inspect(name), Ok) {
+    let found = match links::find_target(api, name) {
+        Some(target) => Ok(target),
+        None => api.engine().inspect(name),
+    };
+
+    match found {
         Ok(container) if api.can_see(&container) => Ok(container),
         Ok(_) | Err(EngineError::NotFound(_)) => {
             Err(Error::not_found(format!("No such container: {reference}")))
@@ -121,18 +129,12 @@ pub async fn list(
             "invalid filter 'exited={code}': expected an exit code"
         )));
     }
-    let limit = match query.get("limit") {
-        "" => None,
-        text => {
-            let invalid =
-                |_| Error::invalid(format!("invalid limit '{text}': expected an integer"));
-            // As in Docker, zero or a negative value means no limit.
-            usize::try_from(text.parse::<i64>().map_err(invalid)?).ok().filter(|limit| *limit > 0)
-        }
-    };
+
+    let limit = parse_limit(query.get("limit"))?;
     // As in Docker, only a limit and the `status` filter imply `all`.
     let include_stopped =
         query.flag("all") || limit.is_some() || !filters.values("status").is_empty();
+
     let mut containers = api.visible_containers();
     let time_filter = TimeFilter::from_filters(&api, &filters)?;
     let published = PortFilter::parse("publish", filters.checked_patterns("publish")?)?;
@@ -142,6 +144,7 @@ pub async fn list(
     let name_patterns = filters.patterns("name")?;
     let ancestors =
         AncestorFilter::resolve(&api, filters.checked_patterns("ancestor")?, &containers).await;
+
     containers.reverse();
     containers.retain(|container| {
         (include_stopped || ACTIVE_STATES.contains(&net_state.container_state(container)))
@@ -152,6 +155,7 @@ pub async fn list(
                 || net_state.matches_port_filters(container, &published, &exposed))
     });
     containers.truncate(limit.unwrap_or(usize::MAX));
+
     let now = unix_nanos(SystemTime::now());
     let measured = if query.flag("size") { &containers[..] } else { &[] };
     let sizes = Sizes::measure(&api, measured).await;
@@ -169,6 +173,18 @@ pub async fn list(
     }))
 }
 
+/// Parses the maximum number of containers to list. As in Docker, zero or less means no limit.
+fn parse_limit(text: &str) -> Result<Option<usize>> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let limit: i64 = text
+        .parse()
+        .map_err(|_| Error::invalid(format!("invalid limit '{text}': expected an integer")))?;
+    Ok(usize::try_from(limit).ok().filter(|limit| *limit > 0))
+}
+
 /// Creation times from the `before` and `since` filters. A filter value is either a local container or a timestamp,
 /// which lets clients compare against a container on another node.
 struct TimeFilter {
@@ -178,14 +194,20 @@ struct TimeFilter {
 
 impl TimeFilter {
     fn from_filters(api: &Api, filters: &FilterSet) -> Result<Self> {
-        let created_at = |key| match filters.values(key) {
-            [] => Ok(None),
-            [reference, ..] => match parse(reference) {
-                Some(time) => Ok(Some(u64::try_from(to_nanos(&time)).unwrap_or(0))),
-                None => find(api, reference).map(|container| Some(container.created_at)),
-            },
+        Ok(TimeFilter {
+            before: Self::resolve(api, filters.values("before"))?,
+            since: Self::resolve(api, filters.values("since"))?,
+        })
+    }
+
+    /// Returns the time that the first value stands for, in Unix nanoseconds.
+    fn resolve(api: &Api, values: &[String]) -> Result<Option<u64>> {
+        let Some(value) = values.first() else { return Ok(None) };
+        let time = match parse(value) {
+            Some(time) => u64::try_from(to_nanos(&time)).unwrap_or(0),
+            None => find(api, value)?.created_at,
         };
-        Ok(TimeFilter { before: created_at("before")?, since: created_at("since")? })
+        Ok(Some(time))
     }
 
     fn matches(&self, container: &ContainerState) -> bool {
@@ -201,41 +223,50 @@ fn matches_filters(
     name_patterns: &Patterns<'_>,
     net_state: &NetworkState,
 ) -> bool {
-    let match_any = |key: &str, predicate: &dyn Fn(&str) -> bool| {
-        let values = filters.values(key);
-        values.is_empty() || values.iter().any(|value| predicate(value))
-    };
     let exit_code = match &container.phase {
         Phase::Exited(status) => Some(status.code.to_string()),
         Phase::Created | Phase::Running => None,
     };
-    let matches_label = |filter: &String| match filter.split_once('=') {
+
+    // These are only computed if a filter needs them.
+    let mounts = LazyCell::new(|| mounts::mount_points(container));
+    let networks = LazyCell::new(|| net_state.networks(container).into_settings());
+
+    filters.values("label").iter().all(|filter| matches_label(container, filter))
+&& filters.match_any("id", |id| container.id.starts_with(id))
+&& matches_name(container, name_patterns)
+&& filters.match_any("status", |status| status == net_state.container_state(container))
+&& filters.match_any("exited", |code| exit_code.as_deref() == Some(code))
+&& filters.match_any("health", |name| name == inspect::health_name(container.reported_health()))
+&& filters.match_any("is-task", |flag| is_true(flag) == network_settings::is_task(container))
+// Linux supports only the default isolation.
+&& filters.match_any("isolation", |name| name.eq_ignore_ascii_case("default"))
+&& filters.match_any("network", |network| matches_network(&networks, network))
+&& filters.match_any("volume", |text| mounts.iter().any(|mount| matches_mount(mount, text)))
+}
+
+/// Docker names start with a slash, which is optional in a pattern.
+fn matches_name(container: &ContainerState, patterns: &Patterns<'_>) -> bool {
+    patterns.matches(&container.name) || patterns.matches(&format!("/{}", container.name))
+}
+
+fn matches_label(container: &ContainerState, filter: &str) -> bool {
+    match filter.split_once('=') {
         Some((key, value)) => container.labels().get(key).is_some_and(|actual| actual == value),
         None => container.labels().contains_key(filter),
-    };
-    let mounts = LazyCell::new(|| mounts::mount_points(container));
-    let is_mount = |mount: &MountPoint, text: &str| {
-        let origin = if mount.name.is_empty() { &mount.source } else { &mount.name };
-        origin == text || mount.destination == text
-    };
-    let networks = LazyCell::new(|| net_state.networks(container).into_settings());
-    let matches_network = |filter: &str| {
-        networks.contains_key(filter)
-            || networks.values().any(|endpoint| endpoint.network_id.starts_with(filter))
-    };
-    filters.values("label").iter().all(matches_label)
-        && match_any("id", &|id| container.id.starts_with(id))
-        // Docker names start with a slash, which is optional in a pattern.
-        && (name_patterns.matches(&container.name)
-            || name_patterns.matches(&format!("/{}", container.name)))
-        && match_any("status", &|status| status == net_state.container_state(container))
-        && match_any("exited", &|filter| exit_code.as_deref() == Some(filter))
-        && match_any("health", &|name| name == inspect::health_name(container.reported_health()))
-        && match_any("is-task", &|filter| is_true(filter) == network_settings::is_task(container))
-        // Linux supports only the default isolation.
-        && match_any("isolation", &|filter| filter.eq_ignore_ascii_case("default"))
-        && match_any("network", &matches_network)
-        && match_any("volume", &|filter| mounts.iter().any(|mount| is_mount(mount, filter)))
+    }
+}
+
+/// `filter` is a network name, or a prefix of a network ID.
+fn matches_network(networks: &BTreeMap<String, EndpointSettings>, filter: &str) -> bool {
+    networks.contains_key(filter)
+        || networks.values().any(|endpoint| endpoint.network_id.starts_with(filter))
+}
+
+/// `filter` is a volume name, the source of a bind mount, or a mount target.
+fn matches_mount(mount: &MountPoint, filter: &str) -> bool {
+    let origin = if mount.name.is_empty() { &mount.source } else { &mount.name };
+    origin == filter || mount.destination == filter
 }
 
 /// `GET /containers/{id}/json`
@@ -247,29 +278,36 @@ pub async fn inspect(
 ) -> Result<Response> {
     api.engine().wait_for_pending_start(&id).await;
     let container = find(&api, &id)?;
+
     let image = api.engine().images().get(&container.image_id).await.ok();
     let containers = std::slice::from_ref(&container);
     let net_state = NetworkState::collect(&api, containers).await;
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
+
     // The response can list 65,535 ports per protocol, so keep its construction off the async runtime.
     let respond = move || {
         let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
         network_details::add(&api, &container, version, &mut response);
+
         // The ID of an instance is sufficient to start it, and it may be an admin's privileged command.
         if !api.is_restricted() {
             response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
         }
+
         if !api.can_see_details(&container) {
             redact::container_inspect(&mut response);
         } else if api.is_restricted() {
             redact::task_inspect(&mut response);
         }
+
         if let Some(size) = sizes.get(&container) {
-            (response.size_rw, response.size_root_fs) =
-                (Some(size.writable_layer), Some(size.total()));
+            response.size_rw = Some(size.writable_layer);
+            response.size_root_fs = Some(size.total());
         }
+
         Json(response).into_response()
     };
+
     let response = tokio::task::spawn_blocking(respond).await;
     response.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
@@ -288,6 +326,7 @@ pub async fn logs(
         let message = "configured logging driver does not support reading";
         return Err(Error::new(StatusCode::NOT_IMPLEMENTED, message));
     }
+
     let options = LogOptions {
         // As in Docker, the request does not wait for a container that has no process yet.
         follow: params.follow && (container.phase != Phase::Created || container.pid.is_some()),
@@ -299,10 +338,14 @@ pub async fn logs(
     let format = LogFormat::new(container.spec().tty, version);
     let until = params.until.and_then(|until| u64::try_from(until).ok()).unwrap_or(u64::MAX);
     let lines = api.engine().logs(&container.id, options)?.take_until(params.deadline());
-    let details = params.details.then(|| details_prefix(&container.spec().log_config.attributes));
-    let details = details.unwrap_or_default();
+
+    let details = if params.details {
+        details_prefix(&container.spec().log_config.attributes)
+    } else {
+        String::new()
+    };
     let frames = lines
-        .take_while(move |line| future::ready(line.as_ref().map_or(true, |l| l.time <= until)))
+        .take_while(move |line| future::ready(!line.as_ref().is_ok_and(|line| line.time > until)))
         .map(move |line| {
             let mut out = Vec::new();
             match line {
@@ -322,11 +365,13 @@ fn write_log_line(
     out: &mut Vec<u8>,
 ) {
     let stream = if line.stream == LogStream::Stderr { 2 } else { 1 };
-    let time = i64::try_from(line.time).unwrap_or(i64::MAX);
-    let time = match params.timestamps {
-        true => rfc3339(Some(&swarm_api::time::from_nanos(time))) + " ",
-        false => String::new(),
+    let time = if params.timestamps {
+        let nanos = i64::try_from(line.time).unwrap_or(i64::MAX);
+        rfc3339(Some(&swarm_api::time::from_nanos(nanos))) + " "
+    } else {
+        String::new()
     };
     let end: &[u8] = if line.partial { b"" } else { b"\n" };
+
     format.write_frame(out, stream, &[time.as_bytes(), details.as_bytes(), &line.data, end]);
 }

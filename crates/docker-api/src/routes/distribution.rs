@@ -20,10 +20,14 @@ pub async fn inspect(
     let auth = registry_auth::for_image(&headers, &reference)?;
     let request = ResolveImageRequest { reference, auth, local_only: false };
     let resolved = api.client().images().resolve_image(request).await?.into_inner();
+
     let digest = resolved.pinned.split_once('@').map_or("", |(_, digest)| digest).to_owned();
-    let platforms = resolved.platforms.into_iter();
+    let platforms = resolved
+        .platforms
+        .into_iter()
+        .map(|platform| Platform { architecture: platform.architecture, os: platform.os });
     Ok(Json(DistributionInspect {
         descriptor: Descriptor { media_type: resolved.media_type, digest, size: resolved.size },
-        platforms: platforms.map(|p| Platform { architecture: p.architecture, os: p.os }).collect(),
+        platforms: platforms.collect(),
     }))
 }

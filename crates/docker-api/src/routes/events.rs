@@ -45,7 +45,8 @@ const PREFIX_FILTERS: &[&str] =
 /// `GET /events`
 pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
     let filters = query.filters(FILTERS)?;
-    let (since, until) = (query.time("since")?, query.time("until")?);
+    let since = query.time("since")?;
+    let until = query.time("until")?;
     if let (Some(since), Some(until)) = (since, until)
         && since > until
     {
@@ -56,24 +57,28 @@ pub async fn events(State(api): State<Api>, query: Query) -> Result<Response> {
         );
         return Err(Error::invalid(message));
     }
-    let (past, receiver) = api.events().subscribe();
-    // Without a time range, only new events are sent.
-    let since = since.or(until.map(|_| i64::MIN));
-    let past =
-        past.into_iter().filter(move |event| since.is_some_and(|since| event.time_nano >= since));
+
+    let (mut past, receiver) = api.events().subscribe();
+    match (since, until) {
+        (Some(since), _) => past.retain(|event| event.time_nano >= since),
+        (None, Some(_)) => {}
+        // Without a time range, only new events are sent.
+        (None, None) => past.clear(),
+    }
     // Past events are sent even if `until` has already passed.
     let events = stream::iter(past).chain(live_events(receiver).take_until(wait_until(until)));
+
     // Redact before filtering, so that filters cannot probe the removed parts.
     let is_restricted = api.is_restricted();
     let events = events.filter_map(move |event| {
         future::ready(if is_restricted { redact::event(event) } else { Some(event) })
     });
-    let should_send = move |event: &Arc<Event>| {
-        future::ready(
-            until.is_none_or(|until| event.time_nano <= until) && matches_filters(event, &filters),
-        )
-    };
-    let lines = events.filter(should_send).map(|event| json_line(&event.to_message(), "\n"));
+    let events = events.filter(move |event| {
+        let is_in_range = until.is_none_or(|until| event.time_nano <= until);
+        future::ready(is_in_range && matches_filters(event, &filters))
+    });
+
+    let lines = events.map(|event| json_line(&event.to_message(), "\n"));
     Ok(([(CONTENT_TYPE, "application/json")], api.stream_body(lines)).into_response())
 }
 
@@ -102,30 +107,36 @@ fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
 
 /// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for labels.
 fn matches_filters(event: &Event, filters: &FilterSet) -> bool {
-    let match_any = |key: &str, matches: &dyn Fn(&str) -> bool| {
-        let values = filters.values(key);
-        values.is_empty() || values.iter().any(|value| matches(value))
-    };
-    let attribute = |key: &str| event.attributes.get(key).map_or("", String::as_str);
-    let matches_prefix = |key: &&str| {
-        match_any(key, &|expected| {
-            event.id.starts_with(expected) || attribute("name").starts_with(expected)
-        })
-    };
-    let image = if event.kind == "image" { attribute("name") } else { attribute("image") };
-    match_any("type", &|kind| kind == event.kind)
-        && match_any("scope", &|scope| scope == event.scope.as_str())
-        && match_any("event", &|action| matches_action(&event.action, action))
-        && PREFIX_FILTERS.iter().all(matches_prefix)
-        && match_any("image", &|expected| {
+    let name = attribute(event, "name");
+    let image = if event.kind == "image" { name } else { attribute(event, "image") };
+
+    for key in PREFIX_FILTERS {
+        if !filters
+            .match_any(key, |prefix| event.id.starts_with(prefix) || name.starts_with(prefix))
+        {
+            return false;
+        }
+    }
+
+    filters.match_any("type", |kind| kind == event.kind)
+        && filters.match_any("scope", |scope| scope == event.scope.as_str())
+        && filters.match_any("event", |action| matches_action(&event.action, action))
+        && filters.match_any("image", |expected| {
             [event.id.as_str(), image, strip_tag(image)].contains(&expected)
         })
-        && filters.values("label").iter().all(|label| match label.split_once('=') {
-            Some((key, expected)) => {
-                event.attributes.get(key).is_some_and(|value| value == expected)
-            }
-            None => event.attributes.contains_key(label),
-        })
+        && filters.values("label").iter().all(|label| matches_label(event, label))
+}
+
+fn attribute<'e>(event: &'e Event, key: &str) -> &'e str {
+    event.attributes.get(key).map_or("", String::as_str)
+}
+
+/// Matches `KEY` or `KEY=VALUE` against all attributes, which include the object's labels.
+fn matches_label(event: &Event, label: &str) -> bool {
+    match label.split_once('=') {
+        Some((key, expected)) => event.attributes.get(key).is_some_and(|value| value == expected),
+        None => event.attributes.contains_key(label),
+    }
 }
 
 /// Matches an action in full or up to its colon, so `health_status` matches every health check result.

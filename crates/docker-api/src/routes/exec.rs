@@ -34,23 +34,26 @@ pub async fn create(
 ) -> Result<(StatusCode, Json<IdResponse>)> {
     let container = find(&api, &id)?;
     ensure_active(&api, &container, &id)?;
+
     let privileged = body.flag("Privileged")?;
     if privileged {
         api.deny_operator("a privileged command")?;
     }
+
     let args = body.strings("Cmd")?;
     if args.is_empty() {
         return Err(Error::invalid("No exec command specified"));
     }
+
     let detach_keys = body.string("DetachKeys")?;
     let parsed_detach_keys =
-        DetachKeys::parse(&detach_keys).map_err(|e| Error::invalid(e.to_string()))?;
-    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+        DetachKeys::parse(&detach_keys).map_err(|error| Error::invalid(error.to_string()))?;
+
     let command = Command {
         args,
         env: body.strings("Env")?,
-        workdir: non_empty(body.string("WorkingDir")?),
-        user: non_empty(body.string("User")?),
+        workdir: Some(body.string("WorkingDir")?).filter(|workdir| !workdir.is_empty()),
+        user: Some(body.string("User")?).filter(|user| !user.is_empty()),
         privileged,
     };
     if let Some(user) = command.user.as_deref().filter(|user| contains_name(user))
@@ -58,6 +61,7 @@ pub async fn create(
     {
         return Err(Error::invalid(message));
     }
+
     let emitter = (api.events().clone(), Event::for_container(&container, ""));
     let config = ExecConfig {
         container_started_at: container.started_at,
@@ -71,6 +75,7 @@ pub async fn create(
         detach_keys,
         parsed_detach_keys,
     };
+
     let id = api.execs().create(config, Some(emitter))?;
     Ok((StatusCode::CREATED, Json(IdResponse { id })))
 }
@@ -99,17 +104,17 @@ fn contains_name(user: &str) -> bool {
 /// Looks up an instance and its container. An instance does not outlive its container.
 fn find_exec(api: &Api, id: &str) -> Result<(Arc<Exec>, ContainerState)> {
     let exec = api.execs().get(id)?;
-    let container = api.engine().inspect(&exec.config.container).ok();
-    let container = container.filter(|container| !exec.has_expired(container));
-    Ok((exec, container.ok_or_else(|| execs::not_found(id))?))
+    match api.engine().inspect(&exec.config.container) {
+        Ok(container) if !exec.has_expired(&container) => Ok((exec, container)),
+        _ => Err(execs::not_found(id)),
+    }
 }
 
 /// Parses a `[height, width]` array.
 fn parse_console_size(value: &Value) -> Option<TerminalSize> {
-    let dimension = |index: usize| {
-        value.get(index)?.as_u64().and_then(|dimension| u16::try_from(dimension).ok())
-    };
-    Some(TerminalSize { rows: dimension(0)?, columns: dimension(1)? })
+    let rows = value.get(0)?.as_u64()?.try_into().ok()?;
+    let columns = value.get(1)?.as_u64()?.try_into().ok()?;
+    Some(TerminalSize { rows, columns })
 }
 
 /// `POST /exec/{id}/start`
@@ -121,13 +126,16 @@ pub async fn start(
 ) -> Result<Response> {
     let upgrade = UpgradeRequest::from_request(&mut request);
     let mut body = Fields::from_request(request, &()).await?;
+
     let (exec, container) = find_exec(&api, &id)?;
     ensure_active(&api, &container, &container.id)?;
+
     let size = parse_console_size(&body.take("ConsoleSize")).unwrap_or(exec.config.terminal_size);
     if body.flag("Detach")? {
         run::start_detached(&api, exec, size).await?;
         return Ok(StatusCode::OK.into_response());
     }
+
     // The start request determines the output framing, regardless of the TTY setting at creation.
     let format = LogFormat::new(body.flag("Tty")?, version);
     // `StartFirst` is an extension that reports a start failure in the response status.

@@ -51,6 +51,7 @@ pub async fn inspect(
 ) -> Result<Response> {
     let image = platform::find(&api, &name, platform::parse(&query, "platform")?.as_ref()).await?;
     let origin = api.engine().images().origin(&image).await?;
+
     let mut response = inspect::inspect_response(&image, origin);
     response.virtual_size = (version < Version::new(1, 44)).then_some(image.size);
     if api.is_restricted() {
@@ -99,8 +100,10 @@ pub async fn tag(
         let message = "refusing to create an ambiguous tag using digest algorithm as name";
         return Err(Error::invalid(message));
     }
+
     let target = target.familiar();
     api.engine().images().tag(&name, &target).await.map_err(|error| map_not_found(&name, error))?;
+
     let image = find(&api, &target).await?;
     emit_event(&api, "tag", &image.id, &target, &image.config.labels);
     Ok(StatusCode::CREATED)
@@ -132,7 +135,10 @@ async fn find(api: &Api, name: &str) -> Result<Image> {
 fn map_not_found(name: &str, error: ImageError) -> Error {
     match error {
         ImageError::NotFound(_) => {
-            let name = ImageRef::parse(name).map_or_else(|_| name.to_owned(), |r| r.familiar());
+            let name = match ImageRef::parse(name) {
+                Ok(reference) => reference.familiar(),
+                Err(_) => name.to_owned(),
+            };
             Error::not_found(format!("No such image: {name}"))
         }
         error => error.into(),
@@ -150,8 +156,10 @@ pub fn join_reference(repository: &str, tag: &str) -> String {
 
 /// Parses the optional `platform` query parameter. Fails if it is not a valid platform.
 pub fn platform_param(query: &Query) -> Result<Option<Platform>> {
-    let value = Some(query.get("platform")).filter(|text| !text.is_empty());
-    Ok(value.map(str::parse).transpose()?)
+    match query.get("platform") {
+        "" => Ok(None),
+        text => Ok(Some(text.parse()?)),
+    }
 }
 
 /// Returns the request's credentials for the registry of `image`.

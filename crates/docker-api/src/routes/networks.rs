@@ -7,6 +7,8 @@ mod lookup;
 mod predefined;
 mod spec;
 
+use std::collections::HashSet;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Json;
@@ -38,24 +40,36 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Netwo
     let allowed = ["dangling", "driver", "id", "label", "name", "scope", "type"];
     let filters = query.filters(&allowed)?;
     filters.validate(&[("type", &["custom", "builtin"]), ("dangling", BOOL_VALUES)])?;
+
     let cluster_networks = cluster_networks(&api).await?;
     let used_ids = match cluster_networks {
         Some(_) if !filters.values("dangling").is_empty() => Some(used_networks(&api).await?),
         _ => None,
     };
-    let is_dangling = |network: &Network| match network.scope() {
-        _ if is_predefined(network) || network.is_ingress() => false,
-        "local" => api.containers().attached_containers(&network.id).is_empty(),
-        // A worker lists only networks that are in use.
-        _ => used_ids.as_ref().is_some_and(|ids| !ids.contains(&network.id)),
-    };
+
     let mut networks = cluster_networks.unwrap_or_else(|| assigned_networks(&api));
     networks.extend(local::all(&api));
+
     let matches = compile_filters(&filters)?;
-    networks.retain(|n| {
-        matches(n) && filters.match_any("dangling", |value| is_true(value) == is_dangling(n))
+    networks.retain(|network| {
+        matches(network)
+            && filters.match_any("dangling", |value| {
+                is_true(value) == is_dangling(&api, network, used_ids.as_ref())
+            })
     });
     Ok(Json(networks.iter().map(NetworkInspect::from).collect()))
+}
+
+/// Returns whether a network is unused. `used_ids` has the swarm-scoped networks that are in use,
+/// and is `None` on a worker, which lists only such networks.
+fn is_dangling(api: &Api, network: &Network, used_ids: Option<&HashSet<String>>) -> bool {
+    if is_predefined(network) || network.is_ingress() {
+        return false;
+    }
+    if network.scope() == "local" {
+        return api.containers().attached_containers(&network.id).is_empty();
+    }
+    used_ids.is_some_and(|ids| !ids.contains(&network.id))
 }
 
 fn is_predefined(network: &Network) -> bool {
@@ -64,7 +78,9 @@ fn is_predefined(network: &Network) -> bool {
 
 /// Compiles the filters into a predicate.
 fn compile_filters(filters: &FilterSet) -> Result<impl Fn(&Network) -> bool> {
-    let (ids, names) = (filters.patterns("id")?, filters.patterns("name")?);
+    let ids = filters.patterns("id")?;
+    let names = filters.patterns("name")?;
+
     Ok(move |network: &Network| {
         let driver = network.spec.as_ref().map_or("", |spec| &spec.driver);
         ids.matches(&network.id)
@@ -85,12 +101,15 @@ pub async fn create(
     let request: NetworkCreate = body.decode()?;
     audit.set_object(format!("network {}", request.name));
     ensure_not_predefined(&api, &request.name).await?;
+
     let config = api.containers().sandboxes().network_config(&request.config_from.network);
     let config = config.ok().map(|config| local::to_spec(&config.options, ""));
+
     let created = match spec::parse(request, config)? {
         ScopedSpec::Swarm(spec) => {
             let name = spec.annotations.as_ref().map_or("", |annotations| &annotations.name);
             ensure_name_is_unused(name, &local::all(&api))?;
+
             audit.delegate_to_grpc();
             let request = CreateNetworkRequest { spec: Some(spec) };
             let response =
@@ -117,6 +136,7 @@ pub async fn create(
             NetworkCreated { id: config.id, warning: String::new() }
         }
     };
+
     Ok((StatusCode::CREATED, Json(created)))
 }
 
@@ -125,9 +145,11 @@ async fn ensure_not_predefined(api: &Api, name: &str) -> Result<()> {
     if !is_predefined_network(name) {
         return Ok(());
     }
+
     if let Ok(Some(_)) = cluster_networks(api).await {
         ensure_name_is_unused(name, &predefined::all())?;
     }
+
     let message = format!("operation is not permitted on predefined {name} network");
     Err(Error::new(StatusCode::FORBIDDEN, message))
 }
@@ -156,11 +178,13 @@ pub async fn remove(
 ) -> Result<StatusCode> {
     let network = find(&api, &reference, "").await?;
     audit.set_object(format!("network {}", network.name()));
+
     if is_predefined(&network) {
         let name = network.name();
         let message = format!("{name} is a pre-defined network and cannot be removed");
         return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
+
     if network.scope() == "local" {
         api.deny_operator("managing a node-local network")?;
         local::remove(&api, &network).await?;
@@ -168,6 +192,7 @@ pub async fn remove(
         emit_event(&api, "destroy", &network.id, network.name(), driver);
         return Ok(StatusCode::NO_CONTENT);
     }
+
     audit.delegate_to_grpc();
     call!(api, remove_network, RemoveNetworkRequest { network: network.id.clone() })?;
     Ok(StatusCode::NO_CONTENT)
@@ -203,7 +228,9 @@ pub async fn prune(
 ) -> Result<Json<NetworksPruned>> {
     let filters = query.filters(&["label", "label!", "until"])?;
     let until = filters.until()?;
-    let is_selected = |n: &Network| may_remove(&api, n) && should_prune(n, &filters, until);
+    let is_selected =
+        |network: &Network| may_remove(&api, network) && should_prune(network, &filters, until);
+
     let mut removed = Vec::new();
     for network in local::all(&api).into_iter().filter(is_selected) {
         // Fails if a container is attached or the network was removed concurrently. As in Docker, config-only networks remain.
@@ -212,9 +239,11 @@ pub async fn prune(
             removed.push(deleted.name);
         }
     }
+
     // Audit only the local networks. The managers record the removal of each swarm-scoped network.
     audit.set_objects("network", &removed);
     api.events().emit(Event::for_prune("network", 0));
+
     for network in cluster_networks(&api).await?.into_iter().flatten().filter(is_selected) {
         let request = RemoveNetworkRequest { network: network.id.clone() };
         match call!(api.client(), remove_network, request) {
@@ -224,6 +253,7 @@ pub async fn prune(
             Err(error) => return Err(error.into()),
         }
     }
+
     Ok(Json(NetworksPruned { networks_deleted: non_empty(removed) }))
 }
 

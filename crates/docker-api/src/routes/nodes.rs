@@ -36,17 +36,20 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<json:
 }
 
 fn list_request(filters: &FilterSet) -> Result<ListNodesRequest> {
-    let parse_role = |name: &String| {
-        let entry = [NodeRole::Worker, NodeRole::Manager]
-            .into_iter()
-            .find(|role| json::role(*role) == name);
-        entry.map(i32::from).ok_or_else(|| {
-            Error::invalid(format!("invalid role filter '{name}': expected worker or manager"))
-        })
-    };
     let list_filters = ListFilters { labels: Default::default(), ..filters.to_object_filters() };
-    let roles = filters.values("role").iter().map(parse_role).collect::<Result<_>>()?;
+    let roles =
+        filters.values("role").iter().map(|name| parse_role(name)).collect::<Result<_>>()?;
     Ok(ListNodesRequest { filters: Some(list_filters), roles })
+}
+
+fn parse_role(name: &str) -> Result<i32> {
+    match [NodeRole::Worker, NodeRole::Manager].into_iter().find(|role| json::role(*role) == name) {
+        Some(role) => Ok(role.into()),
+        None => {
+            let message = format!("invalid role filter '{name}': expected worker or manager");
+            Err(Error::invalid(message))
+        }
+    }
 }
 
 /// Applies the filters that the managers do not evaluate. `label` matches engine labels and `node.label` matches node

@@ -38,11 +38,11 @@ const NAME_HEADER: &str = "docker-plugin-name";
 pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<Vec<Plugin>>> {
     let filters = query.filters(&["capability", "enabled"])?;
     filters.validate(&[("enabled", BOOL_VALUES)])?;
-    let matches = |plugin: &Plugin| {
+
+    let plugins = api.plugins().list().into_iter().filter(|plugin| {
         filters.match_any("enabled", |value| is_true(value) == plugin.enabled)
             && filters.match_any("capability", |value| value == CAPABILITY)
-    };
-    let plugins = api.plugins().list().into_iter().filter(matches);
+    });
     Ok(Json(plugins.map(|plugin| for_caller(&api, plugin)).collect()))
 }
 
@@ -107,6 +107,7 @@ pub async fn enable(State(api): State<Api>, Path(name): Path<String>, query: Que
             return Err(Error::invalid(format!("invalid timeout '{text}': expected {expected}")));
         }
     };
+
     let plugin = api.plugins().enable(&name, timeout).await?;
     emit_event(&api, "enable", &plugin.id, &plugin.name);
     Ok(())
@@ -138,7 +139,8 @@ pub async fn remove(State(api): State<Api>, Path(name): Path<String>, query: Que
 }
 
 async fn pull_request(query: &Query, headers: &HeaderMap, body: Body) -> Result<PullRequest> {
-    let (privileges, remote) = (read_list(body).await?, query.get("remote"));
+    let privileges = read_list(body).await?;
+    let remote = query.get("remote");
     let auth = credentials(headers, remote)?;
     Ok(PullRequest { remote: ImageRef::parse(remote)?, auth, privileges })
 }
@@ -150,15 +152,21 @@ async fn stream_pull(
     request: PullRequest,
     is_upgrade: bool,
 ) -> Result<Response> {
-    let (header, owned_api) = ([(NAME_HEADER, name.clone())], api.clone());
+    let header = [(NAME_HEADER, name.clone())];
+
+    let owned_api = api.clone();
     let response = json_progress::respond(api, |progress| async move {
-        let (plugins, remote) = (owned_api.plugins(), request.remote.familiar());
+        let plugins = owned_api.plugins();
+        let remote = request.remote.familiar();
+
         let reporter = PullReporter::new(progress.clone(), request.remote.clone());
         let report = |step| reporter.report(&step);
-        let digest = match is_upgrade {
-            true => plugins.upgrade(&name, request, report).await?,
-            false => plugins.pull(&name, request, report).await?,
+        let digest = if is_upgrade {
+            plugins.upgrade(&name, request, report).await?
+        } else {
+            plugins.pull(&name, request, report).await?
         };
+
         reporter.finish();
         emit_event(&owned_api, "pull", &remote, &name);
         progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
@@ -166,6 +174,7 @@ async fn stream_pull(
         progress.send(ProgressMessage::status(status)).await;
         Ok(())
     });
+
     Ok((header, response.await?).into_response())
 }
 
@@ -177,6 +186,7 @@ async fn read_list<T: DeserializeOwned>(body: Body) -> Result<Vec<T>> {
         .map_err(|error| {
             Error::invalid(format!("failed to read body of at most {MAX_LIST_SIZE} bytes: {error}"))
         })?;
+
     let value = serde_json::from_slice(&bytes)
         .map_err(|error| Error::invalid(format!("invalid JSON: {error}")))?;
     Ok(decode(value)?)

@@ -47,6 +47,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
         return Ok(Json([(); 0]).into_response());
     }
+
+    // Request only the versions first, and then the services that are not cached in that version.
     let request = ListServicesRequest {
         filters: Some(filters.to_object_filters()),
         modes: filters.values("mode").to_vec(),
@@ -55,19 +57,25 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
         include_status: false,
     };
     let response = call!(api, list_services, request.clone())?;
+
     let cache = api.service_cache();
-    let cached: Vec<_> = response.services.into_iter().map(|s| (cache.get(&s), s.id)).collect();
+    let cached: Vec<_> =
+        response.services.into_iter().map(|service| (cache.get(&service), service.id)).collect();
     let uncached_ids: Vec<&String> =
         cached.iter().filter(|(json, _)| json.is_none()).map(|(_, id)| id).collect();
     let fetched = fetch_and_cache(&api, request, &uncached_ids).await?;
-    // Skip services that were removed between the two requests.
-    let json = |(json, id): (Option<Arc<str>>, String)| {
-        Some((json.or_else(|| fetched.get(&id).cloned())?, id))
-    };
-    let entries: Vec<(Arc<str>, String)> = cached.into_iter().filter_map(json).collect();
+
+    let mut entries = Vec::new();
+    for (cached_json, id) in cached {
+        // Skip services that were removed between the two requests.
+        if let Some(json) = cached_json.or_else(|| fetched.get(&id).cloned()) {
+            entries.push((json, id));
+        }
+    }
+
     let with_counts = query.flag("status");
     Ok(list::response(entries, move |(json, id), out| {
-        let counts = response.counts.get(&id).filter(|_| with_counts);
+        let counts = if with_counts { response.counts.get(&id) } else { None };
         append_service(out, &json, counts);
     }))
 }
@@ -81,6 +89,7 @@ async fn fetch_and_cache(
     if ids.is_empty() {
         return Ok(HashMap::new());
     }
+
     let mut request = ListServicesRequest { versions_only: false, ..base_request };
     if ids.len() <= MAX_ID_FILTERS {
         let ids = ids.iter().map(|id| id.to_string()).collect();
@@ -88,19 +97,25 @@ async fn fetch_and_cache(
     }
     let mut services = call!(api, list_services, request)?.services;
     if api.is_restricted() {
-        services.iter_mut().for_each(redact_service);
+        for service in &mut services {
+            redact_service(service);
+        }
     }
+
     // Fetch the networks after the services, so that every referenced network is included.
     let networks = fetch_networks(api).await?;
-    let serialize = |mut service: Service| {
+
+    let mut serialized = HashMap::new();
+    for mut service in services {
         omit_spec_defaults(&mut service);
         let mut buffer = Vec::new();
         list::write_json(&mut buffer, &to_json(&service, &networks));
         let json: Arc<str> = String::from_utf8_lossy(&buffer).into();
+
         api.service_cache().insert(&service, &json);
-        (service.id, json)
-    };
-    Ok(services.into_iter().map(serialize).collect())
+        serialized.insert(service.id, json);
+    }
+    Ok(serialized)
 }
 
 /// Appends a serialized service to `out`, adding `ServiceStatus` if `counts` is set.
@@ -117,8 +132,9 @@ fn append_service(out: &mut Vec<u8>, json: &str, counts: Option<&ServiceCounts>)
 }
 
 fn omit_spec_defaults(service: &mut Service) {
-    let specs = [&mut service.spec, &mut service.previous_spec];
-    specs.into_iter().flatten().for_each(ServiceSpec::omit_defaults);
+    for spec in [&mut service.spec, &mut service.previous_spec].into_iter().flatten() {
+        spec.omit_defaults();
+    }
 }
 
 /// Fetches a service by name or ID, redacted if the caller is restricted.
@@ -157,6 +173,7 @@ pub async fn create(State(api): State<Api>, headers: HeaderMap, body: Fields) ->
         spec: Some(spec),
         allow_unrunnable: true,
     };
+
     let response = call!(api, create_service, request)?;
     let id = response.service.unwrap_or_default().id;
     let body = ServiceResponse::new(id, response.warnings);
@@ -172,6 +189,7 @@ pub async fn update(
     body: Fields,
 ) -> Result<Json<ServiceResponse>> {
     let version = Some(query.object_version("service")?);
+
     // Credentials are stored per service, not per spec version, so `spec` and `previous-spec` have the same effect.
     let auth_source = query.get("registryAuthFrom");
     if !matches!(auth_source, "" | "spec" | "previous-spec") {
@@ -180,6 +198,7 @@ pub async fn update(
         );
         return Err(Error::invalid(message));
     }
+
     let rollback = match query.get("rollback") {
         "" | "none" => false,
         "previous" => true,
@@ -189,6 +208,7 @@ pub async fn update(
             return Err(Error::invalid(message));
         }
     };
+
     let stored = find(&api, &id).await?;
     let mut request = UpdateServiceRequest {
         service_id: stored.id,
@@ -205,6 +225,7 @@ pub async fn update(
         request.registry_auth = registry_auth::for_image(&headers, image(&spec))?;
         request.spec = Some(spec);
     }
+
     let response = call!(api, update_service, request)?;
     Ok(Json(ServiceResponse::new(String::new(), response.warnings)))
 }
@@ -219,6 +240,7 @@ async fn resolve_network_names(
     if !attachments.iter().any(|config| config.has_static_address() || config.interface.is_some()) {
         return Ok(());
     }
+
     let networks = call!(api, list_networks, ListNetworksRequest::default())?.networks;
     for config in spec.attachments_mut() {
         if let Some(network) = networks.iter().find(|network| network.spec_name() == config.target)

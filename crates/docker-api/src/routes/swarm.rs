@@ -70,14 +70,17 @@ pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> 
         changes.encryption_config.auto_lock_managers = Some(true);
     }
     let mut request = to_init_request(request)?;
+
     if local_state(&api).await? == LocalState::Inactive {
         request.force_new_cluster = false;
     } else if !request.force_new_cluster {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
     require_address("ListenAddr", &request.listen_addr)?;
+
     let is_new_swarm = !request.force_new_cluster;
     let response = api.client().node().init(request).await.map_err(to_api_error)?.into_inner();
+
     // This call waits until the new manager is serving requests.
     let cluster = fetch_cluster(&api).await?;
     if let Err(error) = apply_initial_settings(&api, cluster, changes).await {
@@ -88,6 +91,7 @@ pub async fn init(State(api): State<Api>, body: Fields) -> Result<Json<String>> 
         }
         return Err(error);
     }
+
     wait_until_active(&api, Instant::now() + ACTIVE_TIMEOUT).await;
     wait_until_ready(&api, &response.node_id).await?;
     Ok(Json(response.node_id))
@@ -153,7 +157,8 @@ async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
 /// Returns whether the node is ready and has its ingress address and WireGuard key. Each is stored in a separate write,
 /// which would invalidate the node version that a client reads right after `init`.
 fn is_initialized(node: &Node) -> bool {
-    let has_key = node.description.as_ref().is_some_and(|d| !d.tunnel_keys.is_empty());
+    let has_key =
+        node.description.as_ref().is_some_and(|description| !description.tunnel_keys.is_empty());
     node.is_ready() && has_key && !node.attachments.is_empty()
 }
 
@@ -164,12 +169,14 @@ async fn apply_initial_settings(api: &Api, cluster: Cluster, changes: ClusterSpe
             "initializing a swarm with a custom root CA (SigningCACert)",
         ));
     }
+
     let current = cluster.spec.unwrap_or_default();
     let mut spec = current.clone();
     changes.apply(&mut spec)?;
     if spec == current {
         return Ok(());
     }
+
     let version = cluster.meta.and_then(|meta| meta.version);
     let request = UpdateClusterRequest { version, spec: Some(spec), ..Default::default() };
     call!(api, update_cluster, request)?;
@@ -182,11 +189,15 @@ pub async fn join(State(api): State<Api>, body: Fields) -> Result<()> {
     if local_state(&api).await? != LocalState::Inactive {
         return Err(unavailable(ALREADY_IN_SWARM_MESSAGE));
     }
+
     require_address("ListenAddr", &request.listen_addr)?;
     if request.remote_addrs.is_empty() {
         return Err(Error::invalid("at least 1 RemoteAddr is required to join"));
     }
-    request.remote_addrs.iter().try_for_each(|address| require_address("remoteAddr", address))?;
+    for address in &request.remote_addrs {
+        require_address("remoteAddr", address)?;
+    }
+
     api.client().node().join(request).await.map_err(to_api_error)?;
     Ok(())
 }
@@ -196,6 +207,7 @@ pub async fn leave(State(api): State<Api>, query: Query) -> Result<()> {
     if local_state(&api).await? == LocalState::Inactive {
         return Err(unavailable(NOT_IN_SWARM_MESSAGE));
     }
+
     let request = LeaveRequest { force: query.flag("force") };
     api.client().node().leave(request).await.map_err(to_api_error)?;
     Ok(())
@@ -206,6 +218,7 @@ pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Resul
     let mut version = query.object_version("swarm")?;
     let changes: ClusterSpec = body.decode()?;
     let mut spec = fetch_cluster(&api).await?.spec.unwrap_or_default();
+
     if changes.requests_ca_rotation(&spec) {
         let request = RotateRootCaRequest {
             version: Some(version),
@@ -215,6 +228,7 @@ pub async fn update(State(api): State<Api>, query: Query, body: Fields) -> Resul
         let rotated = call!(api, rotate_root_ca, request)?.cluster.unwrap_or_default();
         version = rotated.meta.and_then(|meta| meta.version).unwrap_or(version);
     }
+
     changes.apply(&mut spec)?;
     let request = UpdateClusterRequest {
         version: Some(version),
@@ -242,6 +256,7 @@ pub async fn unlock(State(api): State<Api>, body: Fields) -> Result<()> {
         LocalState::Inactive => return Err(unavailable(NOT_IN_SWARM_MESSAGE)),
         _ => return Err(Error::new(StatusCode::CONFLICT, "swarm is not locked")),
     }
+
     api.client().node().unlock(UnlockRequest { key }).await.map_err(|status| {
         if status.code() == Code::PermissionDenied {
             Error::invalid(status.message())
@@ -249,6 +264,7 @@ pub async fn unlock(State(api): State<Api>, body: Fields) -> Result<()> {
             to_api_error(status)
         }
     })?;
+
     wait_until_active(&api, Instant::now() + ACTIVE_TIMEOUT).await;
     Ok(())
 }

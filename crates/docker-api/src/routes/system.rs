@@ -26,6 +26,7 @@ pub async fn ping(State(api): State<Api>) -> Response {
         ("active", false) => "active/worker",
         (state, _) => state,
     };
+
     let headers = [
         (HeaderName::from_static("builder-version"), BUILDER_VERSION),
         (HeaderName::from_static("swarm"), state),
@@ -51,6 +52,7 @@ pub async fn version(State(api): State<Api>) -> Json<Version> {
         kernel_version: system.kernel.clone(),
         ..Version::default()
     };
+
     let details = [
         ("ApiVersion", version.api_version.as_str()),
         ("Arch", &version.arch),
@@ -67,6 +69,7 @@ pub async fn version(State(api): State<Api>) -> Json<Version> {
         Component { name: "Engine".into(), version: version.version.clone(), details },
         Component { name: "swarmd".into(), version: system.version.clone(), details: [].into() },
     ];
+
     Json(version)
 }
 

@@ -30,12 +30,16 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     if !runtimes.is_empty() && !runtimes.iter().any(|runtime| runtime == "container") {
         return Ok(Json([(); 0]).into_response());
     }
+
     let request = list_request(&filters)?;
     let tasks = async { call!(api, list_tasks, request) };
     let (mut response, networks) = try_join(tasks, fetch_networks(&api)).await?;
     require_filtered_objects(&api, &filters).await?;
+
     if api.is_restricted() {
-        response.tasks.iter_mut().for_each(redact_task);
+        for task in &mut response.tasks {
+            redact_task(task);
+        }
     }
     Ok(list::response(response.tasks, move |task, buffer| {
         list::write_json(buffer, &to_json(&task, &networks))
@@ -55,18 +59,20 @@ async fn require_filtered_objects(api: &Api, filters: &FilterSet) -> Result<()> 
 }
 
 fn list_request(filters: &FilterSet) -> Result<ListTasksRequest> {
-    let state = |name: &String| {
-        let state = parse_state(&name.to_ascii_lowercase());
-        let state = state.ok_or_else(|| {
-            Error::invalid(format!("invalid desired-state filter '{name}': expected a task state"))
-        });
-        state.map(i32::from)
-    };
+    let mut desired_states = Vec::new();
+    for name in filters.values("desired-state") {
+        let Some(state) = parse_state(&name.to_ascii_lowercase()) else {
+            let message = format!("invalid desired-state filter '{name}': expected a task state");
+            return Err(Error::invalid(message));
+        };
+        desired_states.push(i32::from(state));
+    }
+
     Ok(ListTasksRequest {
         filters: Some(filters.to_object_filters()),
         service_ids: filters.values("service").to_vec(),
         node_ids: filters.values("node").to_vec(),
-        desired_states: filters.values("desired-state").iter().map(state).collect::<Result<_>>()?,
+        desired_states,
         up_to_date: filters.values("_up-to-date").iter().any(|value| value == "true"),
     })
 }

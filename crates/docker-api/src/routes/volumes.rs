@@ -1,7 +1,5 @@
 //! `/volumes`: volumes on this node.
 
-use std::collections::BTreeMap;
-
 use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -47,10 +45,12 @@ fn to_response(api: &Api, details: VolumeDetails) -> Volume {
     if volume.anonymous {
         volume.labels.insert(ANONYMOUS_LABEL.into(), String::new());
     }
-    let non_empty = |map: BTreeMap<String, String>| Some(map).filter(|map| !map.is_empty());
-    let created_at = from_nanos(i64::try_from(volume.created_at).unwrap_or(i64::MAX));
+
+    // A creation time of 0 means that it is unknown.
+    let created_at = (volume.created_at > 0)
+        .then(|| from_nanos(i64::try_from(volume.created_at).unwrap_or(i64::MAX)));
     Volume {
-        created_at: rfc3339(Some(&created_at).filter(|_| volume.created_at > 0)),
+        created_at: rfc3339(created_at.as_ref()),
         driver: volume.driver,
         labels: non_empty(volume.labels),
         mountpoint: volume.mountpoint.display().to_string(),
@@ -67,6 +67,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<VolumeLis
     let filters = query.filters(&["dangling", "driver", "label", "name"])?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let names = filters.patterns("name")?;
+
     let listing = api.engine().volumes().list_all().await?;
     let mut volumes: Vec<Volume> =
         listing.volumes.into_iter().map(|volume| to_response(&api, volume)).collect();
@@ -77,6 +78,7 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<VolumeLis
             && names.matches(&volume.name)
             && filters.match_labels("label", volume.labels.as_ref())
     });
+
     let warnings = non_empty(listing.warnings.iter().map(ToString::to_string).collect::<Vec<_>>());
     Ok(Json(VolumeList { volumes, warnings }))
 }
@@ -117,6 +119,7 @@ pub async fn create(
     let request = parse_request(body)?;
     audit.set_object(format!("volume {}", request.name));
     validate(&request)?;
+
     let VolumeCreate { name, driver, driver_opts, labels } = request;
     let volume = api.engine().volumes().create(&name, &driver, labels, driver_opts).await?;
     Ok((StatusCode::CREATED, Json(to_response(&api, volume.into()))))
@@ -128,12 +131,15 @@ pub async fn remove(
     Path(name): Path<String>,
     query: Query,
 ) -> Result<StatusCode> {
-    let (store, force) = (api.engine().volumes(), query.flag("force"));
+    let store = api.engine().volumes();
+    let force = query.flag("force");
+
     let containers = store.containers_using(&name);
     if !containers.is_empty() {
         let message = format!("remove {name}: volume is in use - [{}]", containers.join(", "));
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     let was_released = release_if_managed(&api, &name).await?;
     match store.remove_any(&name, force).await {
         // The agent also removes a released volume.
@@ -152,6 +158,7 @@ async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
         volume => volume?.copy,
     };
     let Some(copy) = copy else { return Ok(false) };
+
     if let Some(container) = store.containers_using(name).into_iter().next() {
         return Err(EngineError::VolumeInUse { volume: name.to_owned(), container }.into());
     }
@@ -169,10 +176,13 @@ pub async fn prune(
 ) -> Result<Json<VolumesPruned>> {
     let filters = query.filters(&["all", "label", "label!"])?;
     filters.validate(&[("all", BOOL_VALUES)])?;
-    let (store, mut pruned) = (api.engine().volumes(), VolumesPruned::default());
+
+    let store = api.engine().volumes();
+    let mut pruned = VolumesPruned::default();
     for name in prune_candidates(&api, &filters, version).await? {
         // Count the size as 0 if it cannot be measured.
         let size = store.size(&name).await.unwrap_or_default();
+
         let was_released = match release_if_managed(&api, &name).await {
             Err(error) if error.status == StatusCode::CONFLICT => continue,
             result => result?,
@@ -182,11 +192,13 @@ pub async fn prune(
             Err(EngineError::VolumeInUse { .. } | EngineError::VolumeNotFound(_)) => continue,
             result => result?,
         }
+
         pruned.volumes_deleted.push(name);
         pruned.space_reclaimed = pruned.space_reclaimed.saturating_add(size);
         // Update the event after each volume, because the next removal may fail.
         audit.set_objects("volume", &pruned.volumes_deleted);
     }
+
     api.events().emit(Event::for_prune("volume", pruned.space_reclaimed));
     Ok(Json(pruned))
 }
@@ -198,13 +210,26 @@ async fn prune_candidates(api: &Api, filters: &FilterSet, version: Version) -> R
     volumes.retain(|volume| {
         should_prune(volume, filters, version) && store.containers_using(&volume.name).is_empty()
     });
-    // A user can also set the anonymous label on a named volume, so the name must look generated too.
-    let has_generated_name =
-        |name: &str| name.len() == 64 && name.bytes().all(|b| b.is_ascii_hexdigit());
-    let named = volumes.iter().filter(|v| !(is_anonymous(v) && has_generated_name(&v.name)));
-    let named = named.map(|volume| volume.name.clone()).collect();
+
+    let named = volumes
+        .iter()
+        .filter(|volume| !is_generated(volume))
+        .map(|volume| volume.name.clone())
+        .collect();
     let referenced = api.system_info().references.referenced_volumes(named).await?;
-    Ok(volumes.into_iter().map(|v| v.name).filter(|name| !referenced.contains(name)).collect())
+
+    Ok(volumes
+        .into_iter()
+        .map(|volume| volume.name)
+        .filter(|name| !referenced.contains(name))
+        .collect())
+}
+
+/// A user can also set the anonymous label on a named volume, so the name must look generated too.
+fn is_generated(volume: &Volume) -> bool {
+    is_anonymous(volume)
+        && volume.name.len() == 64
+        && volume.name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn is_anonymous(volume: &Volume) -> bool {

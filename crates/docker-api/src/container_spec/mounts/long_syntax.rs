@@ -5,7 +5,7 @@ use swarm_docker_types::wire::Mirror;
 use swarm_engine::{Mount, MountKind, MountOptions, Propagation};
 use swarm_spec::mount::{check_options, check_subpath, check_tmpfs_option};
 
-use super::{parse_absolute, parse_target};
+use super::{InvalidMount, parse_absolute, parse_target};
 use crate::error::{Error, Result};
 use crate::fields::Fields;
 
@@ -15,55 +15,72 @@ const OPTION_FIELDS: [(&str, &str); 3] =
 
 /// Parses and validates a mount.
 pub(super) fn parse(fields: Fields) -> Result<Mount> {
-    let present: Vec<_> = OPTION_FIELDS.iter().filter(|(field, _)| fields.has(field)).collect();
+    // Decoding does not distinguish an empty option object from a missing one.
+    let present_options: Vec<_> =
+        OPTION_FIELDS.into_iter().filter(|(field, _)| fields.has(field)).collect();
     let mount: docker::Mount = fields.decode()?;
-    let kind = mount.r#type.clone();
-    let invalid = |reason: String| {
-        Error::invalid(format!("invalid mount config for type {kind:?}: {reason}"))
-    };
+
+    let mount_type = mount.r#type.clone();
+    convert(mount, &present_options).map_err(|reason| {
+        Error::invalid(format!("invalid mount config for type {mount_type:?}: {reason}"))
+    })
+}
+
+/// Converts a decoded mount. `present_options` are the entries of [`OPTION_FIELDS`] that it has.
+fn convert(
+    mount: docker::Mount,
+    present_options: &[(&'static str, &str)],
+) -> Result<Mount, InvalidMount> {
     if mount.target.is_empty() {
-        return Err(invalid("field Target must not be empty".to_owned()));
+        return Err(InvalidMount::EmptyField("Target"));
     }
-    let target = parse_target(&mount.target).map_err(invalid)?;
-    if let Some((field, _)) = present.iter().find(|(_, owner)| *owner != kind) {
-        return Err(invalid(format!("field {field} must not be specified")));
+    let target = parse_target(&mount.target)?;
+
+    for &(field, mount_type) in present_options {
+        if mount_type != mount.r#type {
+            return Err(InvalidMount::UnexpectedField(field));
+        }
     }
-    let (kind, options) = parse_source(mount).map_err(invalid)?;
+
+    let (kind, options) = parse_source(mount)?;
     Ok(Mount { target, kind, options })
 }
 
-fn parse_source(mount: docker::Mount) -> Result<(MountKind, MountOptions), String> {
-    // Docker ignores the consistency of a container's mounts.
-    let to_api = |mount| {
-        let mount = docker::Mount { consistency: String::new(), ..mount }.into_api();
-        let mount = mount.map_err(|error| error.to_string())?;
-        check_options(&mount).map(|()| mount).map_err(|error| error.to_string())
-    };
-    match (mount.r#type.as_str(), mount.source.is_empty()) {
-        ("bind" | "image", true) => Err("field Source must not be empty".to_owned()),
-        ("tmpfs", false) => Err("field Source must not be specified".to_owned()),
-        ("volume", true) if mount.read_only => {
-            Err("must not set ReadOnly mode when using anonymous volumes".to_owned())
-        }
-        ("bind", false) => bind(&to_api(mount)?),
-        ("volume", _) => Ok(volume(to_api(mount)?)),
-        ("tmpfs", true) => Ok((tmpfs(to_api(mount)?)?, MountOptions::default())),
-        ("image", false) => {
+fn parse_source(mount: docker::Mount) -> Result<(MountKind, MountOptions), InvalidMount> {
+    let has_source = !mount.source.is_empty();
+
+    match mount.r#type.as_str() {
+        "bind" | "image" if !has_source => Err(InvalidMount::EmptyField("Source")),
+        "tmpfs" if has_source => Err(InvalidMount::UnexpectedField("Source")),
+        "volume" if !has_source && mount.read_only => Err(InvalidMount::ReadOnlyAnonymousVolume),
+        "bind" => bind(&to_api(mount)?),
+        "volume" => Ok(volume(to_api(mount)?)),
+        "tmpfs" => Ok((tmpfs(to_api(mount)?)?, MountOptions::default())),
+        "image" => {
             let subpath = mount.image_options.subpath;
-            check_subpath(&subpath).map_err(|error| error.to_string())?;
+            check_subpath(&subpath)?;
             let options = MountOptions { subpath: subpath.into(), ..MountOptions::default() };
             Ok((MountKind::Image { reference: mount.source }, options))
         }
-        _ => Err("mount type unknown".to_owned()),
+        _ => Err(InvalidMount::UnknownType),
     }
 }
 
-fn bind(mount: &swarm_api::Mount) -> Result<(MountKind, MountOptions), String> {
+/// Converts a mount to the type that services use, and validates its options like theirs.
+fn to_api(mount: docker::Mount) -> Result<swarm_api::Mount, InvalidMount> {
+    // Docker ignores the consistency of a container's mounts.
+    let mount = docker::Mount { consistency: String::new(), ..mount }.into_api()?;
+    check_options(&mount)?;
+    Ok(mount)
+}
+
+fn bind(mount: &swarm_api::Mount) -> Result<(MountKind, MountOptions), InvalidMount> {
     let propagation = match mount.bind_propagation.as_str() {
         "" => Propagation::default(),
         name => Propagation::from_mount_option(name)
-            .ok_or_else(|| format!("invalid propagation mode: {name}"))?,
+            .ok_or_else(|| InvalidMount::Propagation(name.to_owned()))?,
     };
+
     let kind = MountKind::Bind {
         source: parse_absolute(&mount.source)?,
         read_only: mount.read_only,
@@ -91,12 +108,15 @@ fn volume(mount: swarm_api::Mount) -> (MountKind, MountOptions) {
     (kind, MountOptions { subpath: mount.volume_subpath.into(), ..MountOptions::default() })
 }
 
-fn tmpfs(mount: swarm_api::Mount) -> Result<MountKind, String> {
+fn tmpfs(mount: swarm_api::Mount) -> Result<MountKind, InvalidMount> {
     let mut options = mount.tmpfs_options;
     if let Some(option) = options.iter().find(|option| check_tmpfs_option(option).is_err()) {
-        return Err(format!("invalid option: {option}"));
+        return Err(InvalidMount::TmpfsOption(option.clone()));
     }
-    options.extend(mount.read_only.then(|| "ro".to_owned()));
+    if mount.read_only {
+        options.push("ro".to_owned());
+    }
+
     Ok(MountKind::Tmpfs {
         size: u64::try_from(mount.tmpfs_size_bytes).ok().filter(|size| *size > 0),
         mode: Some(mount.tmpfs_mode).filter(|mode| *mode > 0),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_engine::{Mount, MountKind, MountOptions, Propagation, clean_path};
 
-use super::parse_target;
+use super::{InvalidMount, parse_target};
 use crate::error::{Error, Result};
 
 /// The comma-separated options of an entry.
@@ -20,6 +20,7 @@ impl Mode {
     fn parse(text: &str) -> Result<Self> {
         let mut mode = Self::default();
         for option in text.split(',').filter(|option| !option.is_empty()) {
+            // `replace` returns the previous value, so an option that is set twice is invalid.
             let is_valid = match option {
                 "ro" | "rw" => mode.read_only.replace(option == "ro").is_none(),
                 "nocopy" => mode.nocopy.replace(true).is_none(),
@@ -46,32 +47,44 @@ pub(super) fn parse(text: &str, volume_driver: &str) -> Result<Mount> {
     let (source, target, mode_text) = match text.split(':').collect::<Vec<_>>()[..] {
         ["", ..] => return Err(Error::invalid(invalid_spec)),
         [target] => ("", target, ""),
+        // With two parts, `TARGET:OPTIONS` is not allowed.
         [source, target] if Mode::parse(target).is_err() => (source, target, ""),
         [source, target, mode] => (source, target, mode),
         _ => return Err(Error::invalid(invalid_spec)),
     };
+
     let Mode { read_only, nocopy, propagation } = Mode::parse(mode_text)?;
-    let (is_bind, read_only) = (source.starts_with('/'), read_only.unwrap_or(false));
-    let invalid = |reason: &str| {
+    let is_bind = source.starts_with('/');
+    let read_only = read_only.unwrap_or(false);
+
+    let invalid = |reason: InvalidMount| {
         let kind = if is_bind { "bind" } else { "volume" };
         Error::invalid(format!("{invalid_spec}: invalid mount config for type {kind:?}: {reason}"))
     };
-    let target = parse_target(target).map_err(|reason| invalid(&reason))?;
-    let kind = match (is_bind, nocopy, propagation) {
-        (true, Some(_), _) => return Err(invalid("field VolumeOptions must not be specified")),
-        (false, _, Some(_)) => return Err(invalid("field BindOptions must not be specified")),
-        (true, None, _) => {
-            let (source, propagation) = (clean_path(source), propagation.unwrap_or_default());
-            MountKind::Bind { source, read_only, propagation, recursive: true }
+    let target = parse_target(target).map_err(invalid)?;
+    if is_bind && nocopy.is_some() {
+        return Err(invalid(InvalidMount::UnexpectedField("VolumeOptions")));
+    }
+    if !is_bind && propagation.is_some() {
+        return Err(invalid(InvalidMount::UnexpectedField("BindOptions")));
+    }
+
+    let kind = if is_bind {
+        MountKind::Bind {
+            source: clean_path(source),
+            read_only,
+            propagation: propagation.unwrap_or_default(),
+            recursive: true,
         }
-        (false, _, None) => MountKind::Volume {
+    } else {
+        MountKind::Volume {
             name: source.to_owned(),
             read_only,
             nocopy: nocopy.is_some(),
             labels: BTreeMap::new(),
             driver: volume_driver.to_owned(),
             options: BTreeMap::new(),
-        },
+        }
     };
     let options = MountOptions {
         create_source: is_bind,
@@ -87,6 +100,7 @@ pub(super) fn parse_volumes_from(text: &str) -> Result<(String, bool)> {
     if text.is_empty() {
         return Err(Error::invalid("volumes-from specification cannot be an empty string"));
     }
+
     let (container, mode_text) = text.split_once(':').unwrap_or((text, ""));
     match Mode::parse(mode_text)? {
         Mode { read_only, nocopy: None, propagation: None } => {

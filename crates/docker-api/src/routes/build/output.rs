@@ -35,10 +35,8 @@ impl OutputFormatter {
             EventKind::Done | EventKind::Failed(_) | EventKind::StageImage(_) => String::new(),
             EventKind::Output(stream, bytes) => {
                 let is_stderr = stream == LogStream::Stderr;
-                match self.decode(usize::from(is_stderr), &bytes) {
-                    text if is_stderr && !text.is_empty() => color_stderr(&text),
-                    text => text,
-                }
+                let text = self.decode(usize::from(is_stderr), &bytes);
+                if is_stderr && !text.is_empty() { color_stderr(&text) } else { text }
             }
         }
     }
@@ -48,6 +46,8 @@ impl OutputFormatter {
     fn decode(&mut self, stream: usize, bytes: &[u8]) -> String {
         let mut buffer = std::mem::take(&mut self.incomplete_utf8[stream]);
         buffer.extend_from_slice(bytes);
+
+        // An error without a length means that the input ends in the middle of a character.
         let end = match std::str::from_utf8(&buffer) {
             Err(error)
                 if error.error_len().is_none()

@@ -65,6 +65,7 @@ impl Params {
                  and network default or none",
             ));
         }
+
         Ok(Self {
             request: Request { restriction, ..parse(api, query).await? },
             credentials: credentials(headers)?,
@@ -90,19 +91,18 @@ async fn parse(api: &Api, query: &Query) -> Result<Request> {
     if !query.get("securityopt").is_empty() {
         return Err(Error::invalid("security options are not supported on linux"));
     }
+
     let ContainerCreate { spec, settings: mut network_settings, endpoints, .. } =
         container_spec::parse("", container_config(query)?)?;
     for (reference, endpoint) in endpoints {
         let network = resolve_network(api, reference).await?;
         network_settings.endpoints.push(Endpoint { network, ..endpoint });
     }
-    let non_empty_param = |name: &str| {
-        Some(query.get(name).to_owned()).filter(|non_empty_param| !non_empty_param.is_empty())
-    };
+
     let (build_args, unset_build_args) = map_param(query, "buildargs")?;
     Ok(Request {
         dialect: parse_dialect(query)?,
-        target: non_empty_param("target"),
+        target: Some(query.get("target").to_owned()).filter(|target| !target.is_empty()),
         build_args,
         unset_build_args,
         labels: map_param(query, "labels")?.0,
@@ -150,11 +150,14 @@ fn dockerfile_path(query: &Query) -> String {
 
 /// Returns the names for the image. Fails if one is invalid, so that the build does not run in vain.
 fn tags(query: &Query) -> Result<Vec<String>> {
-    let parse = |tag: &str| match ImageRef::parse(tag).map_err(ImageError::from)?.digest {
-        Some(_) => Err(Error::invalid("build tag cannot contain a digest")),
-        None => Ok(tag.to_owned()),
-    };
-    query.get_all("t").into_iter().filter(|tag| !tag.is_empty()).map(parse).collect()
+    let mut tags = Vec::new();
+    for tag in query.get_all("t").into_iter().filter(|tag| !tag.is_empty()) {
+        if ImageRef::parse(tag).map_err(ImageError::from)?.digest.is_some() {
+            return Err(Error::invalid("build tag cannot contain a digest"));
+        }
+        tags.push(tag.to_owned());
+    }
+    Ok(tags)
 }
 
 /// Parses `allow`, an extension of this API. Docker's classic builder has no entitlements.
@@ -171,10 +174,13 @@ fn parse_secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u
         || Error::invalid(format!("invalid header {SECRETS_HEADER}: expected base64-encoded JSON"));
     let json = URL_SAFE.decode(header).map_err(|_| invalid())?;
     let encoded: BTreeMap<String, String> = serde_json::from_slice(&json).map_err(|_| invalid())?;
-    let secret = |(id, text): (String, String)| {
-        Ok((id, Zeroizing::new(URL_SAFE.decode(text).map_err(|_| invalid())?)))
-    };
-    encoded.into_iter().map(secret).collect()
+
+    let mut secrets = BTreeMap::new();
+    for (id, text) in encoded {
+        let value = URL_SAFE.decode(text).map_err(|_| invalid())?;
+        secrets.insert(id, Zeroizing::new(value));
+    }
+    Ok(secrets)
 }
 
 /// Parses the restriction that the deployment pipeline requests for the Dockerfile of a stack. The header is an extension.
@@ -183,6 +189,7 @@ fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
     let json = URL_SAFE.decode(header).unwrap_or_default();
     let restriction: BuildRestriction = serde_json::from_slice(&json)
         .map_err(|error| Error::invalid(format!("invalid header {RESTRICTION_HEADER}: {error}")))?;
+
     Ok(Some(StackRestriction {
         stack: restriction.stack.clone(),
         is_trusted: restriction.is_trusted,
@@ -192,17 +199,20 @@ fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
 
 /// Parses `contexts`, an extension that replaces images and stages with other images.
 fn image_contexts(query: &Query) -> Result<BTreeMap<String, NamedContext>> {
-    let parse = |(name, source): (String, String)| match source.strip_prefix("docker-image://") {
-        Some(image) => {
-            let name = name.strip_suffix(":latest").unwrap_or(&name).to_owned();
-            Ok((name, NamedContext::Image(image.to_owned())))
-        }
-        None => Err(Error::invalid(format!(
-            "additional context {name} must have the form docker-image://NAME: for other sources, \
-             run 'docker compose build' and deploy with --no-build"
-        ))),
-    };
-    map_param(query, "contexts")?.0.into_iter().map(parse).collect()
+    let (sources, _) = map_param(query, "contexts")?;
+
+    let mut contexts = BTreeMap::new();
+    for (name, source) in sources {
+        let Some(image) = source.strip_prefix("docker-image://") else {
+            return Err(Error::invalid(format!(
+                "additional context {name} must have the form docker-image://NAME: for other \
+                 sources, run 'docker compose build' and deploy with --no-build"
+            )));
+        };
+        let name = name.strip_suffix(":latest").unwrap_or(&name);
+        contexts.insert(name.to_owned(), NamedContext::Image(image.to_owned()));
+    }
+    Ok(contexts)
 }
 
 /// Returns the container configuration for the build containers.
@@ -214,15 +224,18 @@ fn container_config(query: &Query) -> Result<Fields> {
         "CpusetCpus": query.get("cpusetcpus"),
         "CpusetMems": query.get("cpusetmems"),
     });
+
     for (name, key) in LIMIT_PARAMS {
         let text = query.get(name);
         if !text.is_empty() {
-            let invalid =
-                |_| Error::invalid(format!("invalid {name} '{text}': expected an integer"));
-            host_config[key] = text.parse::<i64>().map_err(invalid)?.into();
+            let limit: i64 = text.parse().map_err(|_| {
+                Error::invalid(format!("invalid {name} '{text}': expected an integer"))
+            })?;
+            host_config[key] = limit.into();
         }
     }
     host_config["Ulimits"] = json_param(query, "ulimits")?;
+
     Fields::parse(json!({ "Image": "scratch", "HostConfig": host_config }).to_string().as_bytes())
 }
 
@@ -239,10 +252,17 @@ fn map_param(query: &Query, name: &str) -> Result<(BTreeMap<String, String>, Vec
     let values: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_value(json_param(query, name)?)
             .map_err(|error| Error::invalid(format!("invalid {name}: {error}")))?;
-    let values = values.unwrap_or_default();
-    let unset = values.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.clone());
-    let unset = unset.collect();
-    Ok((values.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(), unset))
+
+    let mut set = BTreeMap::new();
+    let mut unset = Vec::new();
+    for (key, value) in values.unwrap_or_default() {
+        if let Some(value) = value {
+            set.insert(key, value);
+        } else {
+            unset.push(key);
+        }
+    }
+    Ok((set, unset))
 }
 
 /// Parses `cachefrom`, a JSON array of image references.

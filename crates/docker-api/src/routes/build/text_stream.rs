@@ -28,12 +28,14 @@ pub async fn build(
 ) -> Result<()> {
     let Params { mut request, credentials, remote, dockerfile_path, tags, squash, is_quiet } =
         params;
+
     let context = match context {
         Some(context) => context,
         None => api.builder().fetch_context(&remote).await.map_err(to_api_error)?,
     };
     let dockerfile = context.take_dockerfile(&dockerfile_path).await.map_err(to_api_error)?;
     request.dockerfile = dockerfile.clone();
+
     let (events, receiver) = mpsc::channel(EVENT_QUEUE_SIZE);
     let run_build = async {
         let mut result =
@@ -45,9 +47,13 @@ pub async fn build(
         }
         result.store(&tags).await
     };
-    match tokio::join!(run_build, report_events(progress, receiver, is_quiet)).0 {
+    let (result, ()) = tokio::join!(run_build, report_events(progress, receiver, is_quiet));
+
+    match result {
         Ok(image) => {
-            Event::for_built_image(&image).for_each(|event| api.events().emit(event));
+            for event in Event::for_built_image(&image) {
+                api.events().emit(event);
+            }
             report_success(progress, image, is_quiet).await;
             Ok(())
         }
@@ -91,6 +97,7 @@ async fn report_success(progress: &ProgressWriter, image: BuiltImage, is_quiet: 
     if is_quiet {
         return progress.send(ProgressMessage::stream(format!("{}\n", image.id))).await;
     }
+
     progress.send(image_message(image.id.clone())).await;
     let text = format!("Successfully built {}\n", short_id(&image.id));
     progress.send(ProgressMessage::stream(text)).await;

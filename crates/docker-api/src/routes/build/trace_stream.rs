@@ -55,7 +55,9 @@ pub async fn build(
     body: Option<Context>,
 ) -> Result<()> {
     let Params { request, credentials, remote, dockerfile_path, tags, squash, is_quiet } = params;
-    let (id, session_id) = (query.get("buildid").to_owned(), query.get("session").to_owned());
+    let id = query.get("buildid").to_owned();
+    let session_id = query.get("session").to_owned();
+
     let context = match (body, id.strip_prefix(UPLOAD_ID_PREFIX)) {
         (Some(context), Some(id)) => {
             return api.buildkit().provide_context(id, context).await.map_err(from_buildkit_error);
@@ -65,7 +67,9 @@ pub async fn build(
         (None, _) if remote == UPLOAD_REMOTE => HttpContext::SeparateUpload,
         (None, _) => HttpContext::Url(remote),
     };
-    let output = parse_output(query.get("outputs"))?.map(|o| (o.kind, o.attrs.unwrap_or_default()));
+
+    let output = parse_output(query.get("outputs"))?
+        .map(|output| (output.kind, output.attrs.unwrap_or_default()));
     let build = HttpBuild {
         id,
         session_id,
@@ -77,6 +81,7 @@ pub async fn build(
         output,
         squash,
     };
+
     let (trace, mut updates) = mpsc::channel::<Vec<u8>>(TRACE_QUEUE_SIZE);
     let report = async {
         while let Some(update) = updates.recv().await {
@@ -87,9 +92,11 @@ pub async fn build(
     };
     let (result, ()) = tokio::join!(api.buildkit().build(build, trace), report);
     let Some(image) = result.map_err(from_buildkit_error)? else { return Ok(()) };
-    let message = match is_quiet {
-        true => ProgressMessage::stream(format!("{image}\n")),
-        false => ProgressMessage { id: IMAGE_ID.to_owned(), ..image_message(image) },
+
+    let message = if is_quiet {
+        ProgressMessage::stream(format!("{image}\n"))
+    } else {
+        ProgressMessage { id: IMAGE_ID.to_owned(), ..image_message(image) }
     };
     progress.send(message).await;
     Ok(())
@@ -99,6 +106,7 @@ fn parse_output(text: &str) -> Result<Option<Output>> {
     if text.is_empty() {
         return Ok(None);
     }
+
     let outputs: Option<Vec<Output>> = serde_json::from_str(text)
         .map_err(|error| Error::invalid(format!("invalid outputs specified: {error}")))?;
     let mut outputs = outputs.unwrap_or_default();

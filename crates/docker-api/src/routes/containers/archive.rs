@@ -63,7 +63,8 @@ fn path_param(query: &Query) -> Result<&str> {
 
 /// Waits for a file operation to finish and returns its output.
 async fn collect_output(mut session: Session, container: &str, path: &str) -> Result<Vec<u8>> {
-    let (mut output, mut stderr) = (Vec::new(), Vec::new());
+    let mut output = Vec::new();
+    let mut stderr = Vec::new();
     let code = loop {
         match session.next().await? {
             SessionEvent::Output(LogStream::Stderr, bytes) => stderr.extend_from_slice(&bytes),
@@ -71,6 +72,7 @@ async fn collect_output(mut session: Session, container: &str, path: &str) -> Re
             SessionEvent::Exited(status) => break status.code,
         }
     };
+
     match code {
         0 => Ok(output),
         EXIT_NOT_FOUND => {
@@ -92,9 +94,18 @@ async fn stat_path(api: &Api, id: &str, path: &str) -> Result<FileInfo> {
 
 /// Encodes the value of the path stat header.
 fn encode_stat(info: &FileInfo) -> String {
-    let kind = GO_FILE_TYPE_BITS.iter().find(|(bits, _)| info.mode & 0o170_000 == *bits);
-    let special = GO_PERMISSION_BITS.iter().filter(|(bit, _)| info.mode & bit != 0);
-    let mode = special.chain(kind).fold(info.mode & 0o777, |mode, (_, bits)| mode | bits);
+    let mut mode = info.mode & 0o777;
+    for (file_type, go_bits) in GO_FILE_TYPE_BITS {
+        if info.mode & 0o170_000 == file_type {
+            mode |= go_bits;
+        }
+    }
+    for (permission, go_bit) in GO_PERMISSION_BITS {
+        if info.mode & permission != 0 {
+            mode |= go_bit;
+        }
+    }
+
     let modified = rfc3339(Some(&from_nanos(info.modified.saturating_mul(1_000_000_000))));
     let stat = PathStat {
         name: info.name.clone(),
@@ -124,18 +135,19 @@ pub async fn get_archive(
 ) -> Result<Response> {
     let path = path_param(&query)?;
     let info = stat_path(&api, &id, path).await?;
+
     // A trailing `/.` selects the directory's contents, which clients rename on extraction.
     let default_name = if selects_content(path) { "." } else { &info.name };
     // The `name` parameter is an extension that sets the prefix of the archive entries.
     let name = query.get_all("name").first().copied().unwrap_or(default_name).to_owned();
+
     let archive =
         stream_archive(&api, &id, FileAction::Pack { path: container_path(path), name }).await?;
     api.emit_container_event(&find(&api, &id)?, "archive-path", &[("path", path)]);
-    Ok((
-        [(CONTENT_TYPE, "application/x-tar".to_owned()), (PATH_STAT_HEADER, encode_stat(&info))],
-        archive,
-    )
-        .into_response())
+
+    let headers =
+        [(CONTENT_TYPE, "application/x-tar".to_owned()), (PATH_STAT_HEADER, encode_stat(&info))];
+    Ok((headers, archive).into_response())
 }
 
 /// `GET /containers/{id}/export`: exports the container's filesystem.
@@ -149,9 +161,12 @@ pub async fn export(State(api): State<Api>, Path(id): Path<String>) -> Result<Re
 async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body> {
     let container = find(api, id)?;
     let (mut session, _) = api.engine().start_file_operation(&container.id, action).await?;
+
     // Read the first chunk now, so that early errors are reported in the status code.
-    let first = next_chunk(&mut session).await;
-    let first = first.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+    let first = next_chunk(&mut session)
+        .await
+        .map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
+
     let rest = stream::unfold(Some(session), |session| async move {
         let mut session = session?;
         match next_chunk(&mut session).await {
@@ -192,25 +207,30 @@ pub async fn put_archive(
     if !stat_path(&api, &id, path).await?.is_dir {
         return Err(Error::invalid("extraction point is not a directory"));
     }
+
     let container = find(&api, &id)?;
-    let user = Some(container.plan().user.clone()).filter(|user| !user.is_empty());
+    let user = &container.plan().user;
     let options = UnpackOptions {
         replace_types: !query.flag("noOverwriteDirNonDir"),
-        owner: user.filter(|_| query.flag("copyUIDGID")),
+        owner: (query.flag("copyUIDGID") && !user.is_empty()).then(|| user.clone()),
     };
     let action = FileAction::Unpack { dir: container_path(path), keep_owners: true, options };
     let (session, input) = api.engine().start_file_operation(&container.id, action).await?;
+
     let extract = |archive| async {
         let mut output = pin!(collect_output(session, &id, path));
         tokio::select! {
             result = &mut output => result,
             sent = archive_input::send(archive, input) => {
-                // The helper cannot tell a truncated archive from a complete one if it ends between two entries.
+                // The helper cannot tell a truncated archive from a complete one if it ends
+                // between two entries, so a failed upload takes precedence over its result.
                 let result = output.await;
-                sent.map_err(|error| Error::invalid(error.to_string())).and(result)
+                sent.map_err(|error| Error::invalid(error.to_string()))?;
+                result
             }
         }
     };
+
     upload::receive(request.into_body(), |_| (), extract).await?;
     api.emit_container_event(&container, "extract-to-dir", &[("path", path)]);
     Ok(())

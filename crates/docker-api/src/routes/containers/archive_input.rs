@@ -35,6 +35,7 @@ pub async fn send(mut archive: ArchiveReader, mut input: SessionInput) -> io::Re
             input.write(&chunk?).await;
         }
     }
+
     input.close();
     Ok(())
 }

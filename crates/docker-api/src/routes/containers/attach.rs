@@ -83,10 +83,12 @@ async fn try_attach(
     let format = LogFormat::new(container.spec().tty, version);
     let options = AttachOptions::parse(query, &container, format)?;
     let sources = open_sources(&api, &container, query, &options).await?;
+
     let Some(upgrade) = UpgradeRequest::from_request(&mut request) else {
         let live = stream::once(output_frames(sources.attachment, options)).flatten();
         return Ok(format.response_with_body(api.stream_body(sources.logs.chain(live))));
     };
+
     let hangup: Hangup = request.extensions_mut().remove().unwrap_or_default();
     let session = Session { api, container, options };
     Ok(upgrade.accept_raw_stream(format.content_type(), |client| {
@@ -102,19 +104,21 @@ async fn open_sources(
     query: &Query,
     options: &AttachOptions,
 ) -> Result<Sources> {
-    let conflict = |state: &str| {
-        Error::new(StatusCode::CONFLICT, format!("container {} is {state}", container.name))
-    };
     if container.is_paused {
-        return Err(conflict("paused, unpause the container before attach"));
+        let message =
+            format!("container {} is paused, unpause the container before attach", container.name);
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
     if api.containers().is_restarting(container) {
-        return Err(conflict("restarting, wait until the container is running"));
+        let name = &container.name;
+        let message =
+            format!("container {name} is restarting, wait until the container is running");
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
-    let attachment = match query.flag("stream") {
-        true => Some(api.engine().attach(&container.id).await?),
-        false => None,
-    };
+
+    let attachment =
+        if query.flag("stream") { Some(api.engine().attach(&container.id).await?) } else { None };
+
     let logs = log_frames(api, container, options, query.flag("logs"))?.boxed();
     api.emit_container_event(container, "attach", &[]);
     Ok(Sources { logs, attachment })
@@ -127,15 +131,22 @@ fn log_frames(
     attach_options: &AttachOptions,
     include_logs: bool,
 ) -> Result<impl Stream<Item = Bytes> + Send + use<>> {
-    let (stdout, stderr) =
-        (attach_options.stdout && include_logs, attach_options.stderr && include_logs);
-    let options = LogOptions { stdout, stderr, ..LogOptions::default() };
-    let (lines, format) = (api.engine().logs(&container.id, options)?, attach_options.format);
+    let options = LogOptions {
+        stdout: attach_options.stdout && include_logs,
+        stderr: attach_options.stderr && include_logs,
+        ..LogOptions::default()
+    };
+    let lines = api.engine().logs(&container.id, options)?;
+
+    let format = attach_options.format;
     Ok(lines.filter_map(move |line| {
-        let frame = line.ok().filter(|_| include_logs).map(|line| {
-            let line_ending: &[u8] = if line.partial { b"" } else { b"\n" };
-            encode_frame(format, line.stream, &[&line.data, line_ending])
-        });
+        let frame = match line {
+            Ok(line) if include_logs => {
+                let line_ending: &[u8] = if line.partial { b"" } else { b"\n" };
+                Some(encode_frame(format, line.stream, &[&line.data, line_ending]))
+            }
+            _ => None,
+        };
         std::future::ready(frame)
     }))
 }
@@ -155,6 +166,7 @@ async fn output_frames(
         Some(attachment) => attachment.wait_for_start().await,
         None => None,
     };
+
     stream::unfold((streams, options), |(mut streams, options)| async move {
         let (output, _) = streams.as_mut()?;
         let frame = options.next_frame(output).await?;

@@ -20,14 +20,17 @@ pub fn config(
 ) -> ContainerConfig {
     let mut settings = ContainerSettings::from_container(container);
     let echoed: ContainerConfig = decode(settings.request["Config"].take()).unwrap_or_default();
-    let (spec, plan) = (container.spec(), container.plan());
+    let spec = container.spec();
+    let plan = container.plan();
     let image = image.map(|image| image.config.clone()).unwrap_or_default();
+
     let is_overridden = !spec.cmd.is_empty() || spec.entrypoint.is_some();
     let command = if is_overridden { &spec.cmd } else { &image.cmd };
     let mut volumes = key_set(image.volumes.keys());
     volumes.extend(echoed.volumes.clone().unwrap_or_default());
     let has_workdir = spec.workdir.is_some() || !image.working_dir.is_empty();
     let mac = settings.endpoints.first().and_then(|endpoint| endpoint.mac);
+
     ContainerConfig {
         hostname: plan.hostname.clone(),
         domainname: plan.domainname.clone().unwrap_or_default(),
@@ -68,8 +71,11 @@ fn healthcheck(container: &ContainerState, image: &ImageConfig) -> Option<Health
 
 /// Merges the container's environment with the image's. A name without a value unsets the image's variable.
 fn merge_env(spec: &ContainerSpec, image_env: &[String]) -> Vec<String> {
-    let variable_name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let overridden: HashSet<String> = spec.env.iter().map(variable_name).collect();
-    let inherited = image_env.iter().filter(|entry| !overridden.contains(&variable_name(entry)));
+    let overridden: HashSet<&str> = spec.env.iter().map(|entry| variable_name(entry)).collect();
+    let inherited = image_env.iter().filter(|entry| !overridden.contains(variable_name(entry)));
     spec.env.iter().chain(inherited).cloned().collect()
+}
+
+fn variable_name(entry: &str) -> &str {
+    entry.split('=').next().unwrap_or_default()
 }

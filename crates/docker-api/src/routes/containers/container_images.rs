@@ -25,16 +25,20 @@ impl<'a> AncestorFilter<'a> {
         containers: &[ContainerState],
     ) -> Self {
         let images = api.engine().images();
-        let (mut ancestors, mut unresolved) = (Vec::new(), Vec::new());
+
+        let mut ancestors = Vec::new();
+        let mut unresolved = Vec::new();
         for reference in references {
             match images.get(reference).await {
                 Ok(image) => ancestors.push(image),
                 Err(_) => unresolved.push(reference.as_str()),
             }
         }
+
         let mut image_ids = HashSet::new();
         if !ancestors.is_empty() {
-            let candidates: HashSet<&String> = containers.iter().map(|c| &c.image_id).collect();
+            let candidates: HashSet<&String> =
+                containers.iter().map(|container| &container.image_id).collect();
             for id in candidates {
                 if let Ok(image) = images.get(id).await
                     && ancestors.iter().any(|ancestor| descends_from(&image, ancestor))
@@ -43,32 +47,35 @@ impl<'a> AncestorFilter<'a> {
                 }
             }
         }
+
         Self { is_set: !references.is_empty(), image_ids, unresolved }
     }
 
     /// Returns whether the container matches. An unset filter matches all containers.
     pub fn matches(&self, container: &ContainerState) -> bool {
+        if !self.is_set || self.image_ids.contains(&container.image_id) {
+            return true;
+        }
+
         // The image of a task is pulled by digest, so the node may not have its tag.
-        let pinned_name = container.spec().image.split_once('@').map(|(name, _)| name);
-        let is_requested = |name: &str| {
-            self.unresolved.iter().any(|filter| *filter == name || *filter == strip_tag(name))
-        };
-        !self.is_set
-            || self.image_ids.contains(&container.image_id)
-            || pinned_name.is_some_and(is_requested)
+        let Some((name, _digest)) = container.spec().image.split_once('@') else { return false };
+        self.unresolved.iter().any(|filter| *filter == name || *filter == strip_tag(name))
     }
 }
 
 /// Returns whether `image` is `ancestor` or extends its layers and history.
 fn descends_from(image: &Image, ancestor: &Image) -> bool {
+    if image.id == ancestor.id {
+        return true;
+    }
+
     let is_longer =
         image.history.len() > ancestor.history.len() || image.layers.len() > ancestor.layers.len();
     let layers = image.layers.iter().map(|layer| &layer.diff_id).take(ancestor.layers.len());
     let steps = image.history.iter().map(|step| &step.created_by).take(ancestor.history.len());
-    image.id == ancestor.id
-        || (is_longer
-            && layers.eq(ancestor.layers.iter().map(|layer| &layer.diff_id))
-            && steps.eq(ancestor.history.iter().map(|step| &step.created_by)))
+    is_longer
+        && layers.eq(ancestor.layers.iter().map(|layer| &layer.diff_id))
+        && steps.eq(ancestor.history.iter().map(|step| &step.created_by))
 }
 
 /// The containers whose image reference no longer resolves to their image, by ID.
@@ -77,7 +84,10 @@ pub struct MovedTags(HashSet<String>);
 impl MovedTags {
     /// Resolves the image references of `containers`.
     pub async fn find(api: &Api, containers: &[ContainerState]) -> Self {
-        let (mut current_ids, mut moved) = (HashMap::new(), HashSet::new());
+        // The image that each reference resolves to now, if any.
+        let mut current_ids = HashMap::new();
+        let mut moved = HashSet::new();
+
         for container in containers.iter().filter(|container| !container.is_build()) {
             let reference = &container.spec().image;
             if !current_ids.contains_key(reference) {

@@ -11,6 +11,7 @@ use swarm_docker_types::container::CreateResponse;
 use swarm_engine::EngineError;
 use swarm_image::{ImageError, Platform};
 use swarm_rpc::GetNetworkRequest;
+use swarm_standalone::ContainersError;
 use swarm_standalone::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
 use super::{limits, mounts};
@@ -36,6 +37,7 @@ pub async fn create(
 ) -> Result<(StatusCode, Json<CreateResponse>)> {
     check_endpoint_count(version, &body)?;
     let mut request = container_spec::parse(query.get("name"), body)?;
+
     if request.keeps_image_command
         && request.spec.cmd.is_empty()
         // A missing image is reported when the container is created.
@@ -43,9 +45,11 @@ pub async fn create(
     {
         request.spec.cmd = image.config.cmd;
     }
+
     mounts::resolve(&api, version, &request.volumes_from, &mut request.spec.mounts)?;
     let runtime = api.engine().runtime_config();
     request.unset_modes.apply_defaults(runtime, version, &mut request.spec);
+
     let ContainerCreate { mut spec, mut settings, endpoints, devices, .. } = request;
     container_spec::namespaces::resolve_containers(api.engine(), &mut spec, &mut settings)?;
     if !devices.is_empty() {
@@ -59,24 +63,38 @@ pub async fn create(
         let network = resolve_network(&api, reference).await?;
         settings.endpoints.push(Endpoint { network, ..endpoint });
     }
+
     let mut warnings = limits::validate_for_host(&api, &mut spec.resources)?;
     warnings.extend(discarded_option_warnings(&settings));
     warnings.extend(check_platform(&api, &query, &spec.image).await?);
     warnings.extend(firewall_warnings(&api, &settings).await);
+
     let image = spec.image.clone();
-    let container = api.containers().create(spec, settings).await.map_err(|error| match error {
-        swarm_standalone::ContainersError::Engine(
-            EngineError::ImageNotFound(_) | EngineError::Image(ImageError::NotFound(_)),
-        ) => Error::not_found(format!("No such image: {image}")),
-        // Docker's message has no details for references in lowercase, and clients compare it exactly.
-        swarm_standalone::ContainersError::Engine(EngineError::Image(
-            ImageError::InvalidReference { .. },
-        )) if !image.contains(char::is_uppercase) => Error::invalid("invalid reference format"),
-        error => error.into(),
-    })?;
+    let container = api
+        .containers()
+        .create(spec, settings)
+        .await
+        .map_err(|error| create_error(error, &image))?;
+
     audit.set_object(format!("container {}", container.name));
     warnings.extend(container.warnings);
     Ok((StatusCode::CREATED, Json(CreateResponse { id: container.id, warnings })))
+}
+
+/// Converts the error of a create request for the image reference `image`.
+fn create_error(error: ContainersError, image: &str) -> Error {
+    match error {
+        ContainersError::Engine(
+            EngineError::ImageNotFound(_) | EngineError::Image(ImageError::NotFound(_)),
+        ) => Error::not_found(format!("No such image: {image}")),
+        // Docker's message has no details for references in lowercase, and clients compare it exactly.
+        ContainersError::Engine(EngineError::Image(ImageError::InvalidReference { .. }))
+            if !image.contains(char::is_uppercase) =>
+        {
+            Error::invalid("invalid reference format")
+        }
+        error => error.into(),
+    }
 }
 
 /// Fails with 404 if the local image does not match the requested platform, so that the client pulls the correct image.
@@ -86,12 +104,14 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Opt
     // A missing image is reported when the container is created.
     let Ok(image) = api.engine().images().get(reference).await else { return Ok(None) };
     let Some(requested) = requested else { return Ok(foreign_platform_warning(&image.platform)) };
+
     let actual = &image.platform;
     if actual.is_compatible_with(&requested) {
         return Ok(None);
     }
-    let display = |platform: &Platform| format!("{}/{}", platform.os, platform.architecture);
-    let (actual, requested) = (display(actual), display(&requested));
+
+    let actual = format!("{}/{}", actual.os, actual.architecture);
+    let requested = format!("{}/{}", requested.os, requested.architecture);
     Err(Error::not_found(format!(
         "image with reference {reference} was found but its platform ({actual}) does not match the \
          specified platform ({requested})"
@@ -104,6 +124,7 @@ async fn firewall_warnings(api: &Api, settings: &ContainerSettings) -> Vec<Strin
     {
         return Vec::new();
     }
+
     // A failure of the data plane is reported when the container starts.
     let Ok(net) = api.containers().sandboxes().net().await else { return Vec::new() };
     let blocks = net.prepare_forwarding().await.unwrap_or_default();
@@ -121,6 +142,7 @@ fn discarded_option_warnings(settings: &ContainerSettings) -> Vec<String> {
     let has_host_ports = settings.network == NetworkMode::Host && !settings.ports.is_empty();
     let cpu_percent = settings.request["HostConfig"]["CpuPercent"].as_i64().unwrap_or(0);
     let has_ipv6_ports = !has_host_ports && has_ipv6_only_port(settings);
+
     let warnings = [
         (has_ipv6_ports, "Ports on [::] are published on 0.0.0.0: IPv6 is not supported"),
         (has_host_ports, "Published ports are discarded when using host network mode"),
@@ -138,22 +160,25 @@ fn has_ipv6_only_port(settings: &ContainerSettings) -> bool {
 
 fn foreign_platform_warning(platform: &Platform) -> Option<String> {
     let host = Platform::host();
-    (!platform.architecture.is_empty() && !platform.is_compatible_with(&host)).then(|| {
-        format!(
-            "The requested image's platform ({platform}) does not match the detected host platform \
-             ({host}) and no specific platform was requested"
-        )
-    })
+    if platform.architecture.is_empty() || platform.is_compatible_with(&host) {
+        return None;
+    }
+
+    Some(format!(
+        "The requested image's platform ({platform}) does not match the detected host platform \
+         ({host}) and no specific platform was requested"
+    ))
 }
 
 /// Rejects several endpoints in API versions that allow only one.
 fn check_endpoint_count(version: Version, body: &Fields) -> Result<()> {
     let endpoints =
         body.peek("NetworkingConfig").and_then(|config| config["EndpointsConfig"].as_object());
-    let Some(endpoints) = endpoints.filter(|all| version < MULTIPLE_ENDPOINTS && all.len() > 1)
-    else {
+    let Some(endpoints) = endpoints else { return Ok(()) };
+    if version >= MULTIPLE_ENDPOINTS || endpoints.len() <= 1 {
         return Ok(());
-    };
+    }
+
     let names = endpoints.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     Err(Error::invalid(format!(
         "Container cannot be created with multiple network endpoints: {names}"
@@ -169,6 +194,7 @@ pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     if let Ok(network) = api.containers().network(&reference) {
         return Ok(network.id);
     }
+
     let request = GetNetworkRequest { network: reference.clone() };
     let existing =
         call!(api.client(), get_network, request).ok().and_then(|response| response.network);

@@ -35,8 +35,11 @@ pub struct Endpoint(EndpointSettings);
 impl Endpoint {
     /// Creates an endpoint. Endpoints have no separate ID, so the container ID is used.
     pub fn new(network: &str, container: &str) -> Self {
-        let (network_id, endpoint_id) = (network.to_owned(), container.to_owned());
-        Self(EndpointSettings { network_id, endpoint_id, ..EndpointSettings::default() })
+        Self(EndpointSettings {
+            network_id: network.to_owned(),
+            endpoint_id: container.to_owned(),
+            ..EndpointSettings::default()
+        })
     }
 
     /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an address, the endpoint is
@@ -89,6 +92,7 @@ impl Endpoint {
             link_local_ips: config.link_local.iter().map(ToString::to_string).collect(),
         };
         self.0.ipam_config = Some(ipam).filter(|ipam| *ipam != EndpointIpamConfig::default());
+
         self.0.gw_priority = config.interface.gateway_priority;
         self.0.driver_opts = non_empty(config.options.clone());
         if let Some(mac) = config.mac {

@@ -42,25 +42,41 @@ pub fn host_config(container: &ContainerState, task: Option<&Task>) -> Value {
     if container.owner() == Owner::Task {
         task_host_config::apply(&mut effective, container.spec(), task);
     }
-    let (mut config, limits) = (to_object(&effective), to_object(&effective.resources));
-    let echoed_keys = config.keys().map(String::as_str).chain(OPTIONAL_KEYS);
-    let echoed_keys =
-        echoed_keys.filter(|key| !EFFECTIVE_KEYS.contains(key) && !limits.contains_key(*key));
-    let lookup = |key: &str| {
-        let mut requested = settings.request["HostConfig"].as_object()?.iter();
-        let (_, value) = requested.find(|(name, _)| name.eq_ignore_ascii_case(key))?;
-        (!value.is_null() && *value != "").then(|| (key.to_owned(), value.clone()))
-    };
-    let echoed: Vec<_> = echoed_keys.filter_map(lookup).collect();
+
+    let mut config = to_object(&effective);
+    let limits = to_object(&effective.resources);
+
+    let mut echoed = Vec::new();
+    for key in config.keys().map(String::as_str).chain(OPTIONAL_KEYS) {
+        if EFFECTIVE_KEYS.contains(&key) || limits.contains_key(key) {
+            continue;
+        }
+        if let Some(value) = requested_value(&settings, key) {
+            echoed.push((key.to_owned(), value.clone()));
+        }
+    }
     config.extend(echoed);
+
     add_disabled_label(&mut config, container.spec());
     config.into()
+}
+
+/// Returns the value that the create request has for a `HostConfig` key, unless it is null or an
+/// empty string. The client may have used any capitalization.
+fn requested_value<'a>(settings: &'a ContainerSettings, key: &str) -> Option<&'a Value> {
+    let requested = settings.request["HostConfig"].as_object()?;
+    let (_, value) = requested.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?;
+    (!value.is_null() && *value != "").then_some(value)
 }
 
 /// Adds `label=disable` to `SecurityOpt`, as Docker does for a container with host access that has no label option.
 fn add_disabled_label(config: &mut Map<String, Value>, spec: &ContainerSpec) {
     let has_host_access = spec.privileged || spec.pid == Sharing::Host || spec.ipc == Sharing::Host;
-    let Some(value) = config.get_mut("SecurityOpt").filter(|_| has_host_access) else { return };
+    if !has_host_access {
+        return;
+    }
+
+    let Some(value) = config.get_mut("SecurityOpt") else { return };
     let mut options = value.as_array().cloned().unwrap_or_default();
     if !options.iter().filter_map(Value::as_str).any(|option| option.starts_with("label=")) {
         options.push("label=disable".into());
@@ -77,7 +93,8 @@ fn to_object(value: &impl serde::Serialize) -> Map<String, Value> {
 
 /// Returns the configuration that the container runs with.
 fn effective_config(container: &ContainerState, settings: &ContainerSettings) -> HostConfig {
-    let (spec, plan) = (container.spec(), container.plan());
+    let spec = container.spec();
+    let plan = container.plan();
     let restricted_paths = plan.restricted_paths.with_defaults(plan.system_paths);
     // The engine represents an unlimited value as `u64::MAX`, which converts to Docker's -1.
     let ulimits = spec.ulimits.iter().map(|limit| Ulimit {
@@ -85,6 +102,7 @@ fn effective_config(container: &ContainerState, settings: &ContainerSettings) ->
         soft: limit.soft.cast_signed(),
         hard: limit.hard.cast_signed(),
     });
+
     HostConfig {
         resources: resources(&spec.resources),
         annotations: spec.annotations.clone(),
@@ -128,6 +146,7 @@ pub fn network_mode(container: &ContainerState) -> String {
     if let NetworkMode::Container(other) = NetworkMembership::from_container(container).network {
         return format!("container:{other}");
     }
+
     match ContainerSettings::stored_request(container)["HostConfig"]["NetworkMode"].as_str() {
         None | Some("" | "default") => default_network_mode(container).to_owned(),
         Some(requested) => requested.to_owned(),
@@ -147,7 +166,6 @@ fn restart_policy(container: &ContainerState, policy: RestartPolicy) -> docker::
 
 /// Converts the container's current resource limits.
 fn resources(limits: &swarm_engine::Resources) -> Resources {
-    let signed = |value: Option<u64>| value.map_or(0, u64::cast_signed);
     Resources {
         blkio_weight: limits.blkio_weight.unwrap_or(0),
         cpu_period: signed(limits.cpu_period),
@@ -164,6 +182,11 @@ fn resources(limits: &swarm_engine::Resources) -> Resources {
         nano_cpus: signed(limits.nano_cpus),
         pids_limit: limits.pids,
     }
+}
+
+/// Converts an optional limit to Docker's format, in which 0 means no limit.
+fn signed(limit: Option<u64>) -> i64 {
+    limit.map_or(0, u64::cast_signed)
 }
 
 fn security_options(spec: &ContainerSpec) -> Vec<String> {

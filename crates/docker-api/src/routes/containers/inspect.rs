@@ -8,7 +8,7 @@ use swarm_docker_types::container::{
     State, SummaryHostConfig, SummaryNetworkSettings,
 };
 use swarm_docker_types::time::{human_duration, rfc3339_or_zero};
-use swarm_engine::{CheckResult, ContainerState, HealthState, Phase};
+use swarm_engine::{ContainerState, HealthState, Phase};
 use swarm_image::Image;
 use swarm_standalone::host_config::ContainerSettings;
 
@@ -28,7 +28,9 @@ pub fn summary(
     now: i64,
 ) -> ContainerSummary {
     let args = if api.can_see_details(container) { &container.plan().args[..] } else { &[] };
-    let (state, networks) = (net_state.container_state(container), net_state.networks(container));
+    let state = net_state.container_state(container);
+    let networks = net_state.networks(container);
+
     ContainerSummary {
         id: container.id.clone(),
         names: net_state.names(api, container),
@@ -53,26 +55,26 @@ pub fn summary(
 
 /// Formats a command line, quoting arguments that contain spaces.
 fn format_command(args: &[String]) -> String {
-    let quoted = |arg: &String| if arg.contains(' ') { format!("'{arg}'") } else { arg.clone() };
-    let first = args.iter().take(1).cloned();
-    first.chain(args.iter().skip(1).map(quoted)).collect::<Vec<_>>().join(" ")
+    let mut words = Vec::new();
+    for (index, arg) in args.iter().enumerate() {
+        // The program itself is never quoted.
+        let needs_quotes = index > 0 && arg.contains(' ');
+        words.push(if needs_quotes { format!("'{arg}'") } else { arg.clone() });
+    }
+    words.join(" ")
 }
 
 /// Formats the status, such as `Up 5 minutes (healthy)`.
 fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
-    let elapsed_since = |start: u64| {
-        let elapsed = u64::try_from(now).unwrap_or(0).saturating_sub(start);
-        human_duration(Duration::from_nanos(elapsed))
-    };
     match &container.phase {
         Phase::Created if state == "restarting" => "Restarting".to_owned(),
         Phase::Created => "Created".to_owned(),
         Phase::Exited(exit) => {
             let label = if state == "restarting" { "Restarting" } else { "Exited" };
-            format!("{label} ({}) {} ago", exit.code, elapsed_since(exit.finished_at))
+            format!("{label} ({}) {} ago", exit.code, format_elapsed(exit.finished_at, now))
         }
         Phase::Running => {
-            let uptime = elapsed_since(container.started_at.unwrap_or(container.created_at));
+            let uptime = format_elapsed(container.started_at.unwrap_or(container.created_at), now);
             match container.health {
                 _ if container.is_paused => format!("Up {uptime} (Paused)"),
                 HealthState::None => format!("Up {uptime}"),
@@ -81,6 +83,11 @@ fn format_status(container: &ContainerState, state: &str, now: i64) -> String {
             }
         }
     }
+}
+
+fn format_elapsed(start: u64, now: i64) -> String {
+    let elapsed = u64::try_from(now).unwrap_or(0).saturating_sub(start);
+    human_duration(Duration::from_nanos(elapsed))
 }
 
 /// Returns the Docker name of a health state.
@@ -99,33 +106,21 @@ pub fn inspect_response(
     image: Option<&Image>,
     net_state: &NetworkState,
 ) -> ContainerInspect {
-    let plan = container.plan();
-    let (path, args) =
-        plan.args.split_first().map_or(("", &[][..]), |(path, args)| (path.as_str(), args));
-    let file_path = |name: &str| plan.dir.join(name).to_string_lossy().into_owned();
-    let layers: Vec<_> = plan.layers.iter().rev().map(|layer| layer.to_string_lossy()).collect();
-    let layer_dirs = [
-        ("LowerDir", layers.join(":")),
-        ("ID", container.id.clone()),
-        // The root filesystem is mounted only in the container's mount namespace.
-        (
-            "MergedDir",
-            container.pid.map_or_else(|| file_path("merged"), |pid| format!("/proc/{pid}/root")),
-        ),
-        ("UpperDir", file_path("upper")),
-        ("WorkDir", file_path("work")),
-    ];
-    let data = layer_dirs.map(|(key, path)| (key.to_owned(), path)).into();
+    let (path, args) = match container.plan().args.split_first() {
+        Some((path, args)) => (path.clone(), args.to_vec()),
+        None => (String::new(), Vec::new()),
+    };
+
     ContainerInspect {
         id: container.id.clone(),
         created: format_time(Some(container.created_at)),
-        path: path.to_owned(),
-        args: args.to_vec(),
+        path,
+        args,
         state: state(container, net_state.container_state(container)),
         image: container.image_id.clone(),
-        resolv_conf_path: file_path("resolv.conf"),
-        hostname_path: file_path("hostname"),
-        hosts_path: file_path("hosts"),
+        resolv_conf_path: file_path(container, "resolv.conf"),
+        hostname_path: file_path(container, "hostname"),
+        hosts_path: file_path(container, "hosts"),
         log_path: container.json_log_path().unwrap_or_default().to_string_lossy().into_owned(),
         name: format!("/{}", container.name),
         restart_count: ContainerSettings::from_container(container).restart_count,
@@ -133,12 +128,40 @@ pub fn inspect_response(
         platform: "linux".into(),
         app_armor_profile: apparmor_profile(container),
         host_config: host_config(container, net_state.task(container)),
-        graph_driver: GraphDriver { name: "overlay2".into(), data },
+        graph_driver: graph_driver(container),
         mounts: mount_points(container),
         config: config(container, image, net_state),
         network_settings: network_settings(container, net_state),
         ..ContainerInspect::default()
     }
+}
+
+/// Describes the container's root filesystem like Docker's `overlay2` driver.
+fn graph_driver(container: &ContainerState) -> GraphDriver {
+    let layers: Vec<_> =
+        container.plan().layers.iter().rev().map(|layer| layer.to_string_lossy()).collect();
+    // The root filesystem is mounted only in the container's mount namespace.
+    let merged_dir = match container.pid {
+        Some(pid) => format!("/proc/{pid}/root"),
+        None => file_path(container, "merged"),
+    };
+
+    let data = [
+        ("LowerDir", layers.join(":")),
+        ("ID", container.id.clone()),
+        ("MergedDir", merged_dir),
+        ("UpperDir", file_path(container, "upper")),
+        ("WorkDir", file_path(container, "work")),
+    ];
+    GraphDriver {
+        name: "overlay2".into(),
+        data: data.map(|(key, value)| (key.to_owned(), value)).into(),
+    }
+}
+
+/// Returns the path of a file in the container's directory on the host.
+fn file_path(container: &ContainerState, name: &str) -> String {
+    container.plan().dir.join(name).to_string_lossy().into_owned()
 }
 
 /// Returns the name of the AppArmor profile, which is `unconfined` only if the request specified that.
@@ -148,6 +171,7 @@ fn apparmor_profile(container: &ContainerState) -> String {
     let mut options = options.into_iter().flatten().filter_map(|option| option.as_str());
     let is_unconfined =
         options.any(|option| matches!(option, "apparmor=unconfined" | "apparmor:unconfined"));
+
     let default = if is_unconfined { "unconfined" } else { "" };
     container.plan().apparmor.as_deref().unwrap_or(default).to_owned()
 }
@@ -165,22 +189,17 @@ fn state(container: &ContainerState, state_name: &str) -> State {
         Phase::Created | Phase::Running => None,
     };
     let is_running = container.phase == Phase::Running;
+
     // A task has its process and cgroup while it waits for its start. cAdvisor inspects it once, when the cgroup appears.
     let has_process = is_running
         || (container.task_labels().is_some() && exit.is_none() && container.pid.is_some());
-    let failure = ContainerSettings::from_container(container).failure.filter(|_| !is_running);
-    let (code, error) = match &failure {
-        Some(failure) => (failure.code, Some(failure.message.as_str())),
-        None => {
-            (exit.map_or(0, |status| status.code), exit.and_then(|status| status.error.as_deref()))
-        }
+
+    let (exit_code, error) = match (ContainerSettings::from_container(container).failure, exit) {
+        (Some(failure), _) if !is_running => (failure.code, failure.message),
+        (_, Some(status)) => (status.code, status.error.clone().unwrap_or_default()),
+        _ => (0, String::new()),
     };
-    let check = |check: &CheckResult| HealthcheckResult {
-        start: format_time(Some(check.started_at)),
-        end: format_time(Some(check.finished_at)),
-        exit_code: check.code,
-        output: check.output.clone(),
-    };
+
     State {
         status: state_name.to_owned(),
         running: has_process || state_name == "restarting",
@@ -188,17 +207,32 @@ fn state(container: &ContainerState, state_name: &str) -> State {
         restarting: state_name == "restarting",
         oom_killed: exit.is_some_and(|status| status.oom_killed),
         dead: false,
-        pid: container.pid.filter(|_| has_process).unwrap_or(0),
-        exit_code: code,
-        error: error.unwrap_or_default().to_owned(),
+        pid: if has_process { container.pid.unwrap_or(0) } else { 0 },
+        exit_code,
+        error,
         started_at: format_time(container.started_at),
         finished_at: format_time(exit.map(|status| status.finished_at)),
-        health: (container.reported_health() != HealthState::None).then(|| Health {
-            status: health_name(container.reported_health()).to_owned(),
-            failing_streak: container.health_log.failing_streak,
-            log: container.health_log.checks.iter().map(check).collect(),
-        }),
+        health: health(container),
     }
+}
+
+fn health(container: &ContainerState) -> Option<Health> {
+    let state = container.reported_health();
+    if state == HealthState::None {
+        return None;
+    }
+
+    let log = container.health_log.checks.iter().map(|check| HealthcheckResult {
+        start: format_time(Some(check.started_at)),
+        end: format_time(Some(check.finished_at)),
+        exit_code: check.code,
+        output: check.output.clone(),
+    });
+    Some(Health {
+        status: health_name(state).to_owned(),
+        failing_streak: container.health_log.failing_streak,
+        log: log.collect(),
+    })
 }
 
 /// Builds `NetworkSettings`. The top-level fields duplicate the default bridge endpoint for older clients.

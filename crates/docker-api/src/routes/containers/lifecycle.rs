@@ -1,5 +1,6 @@
 //! Container lifecycle endpoints: start, stop, pause, update and remove.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use axum::Extension;
@@ -35,29 +36,36 @@ pub async fn start(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
     if container.phase == Phase::Running {
         return Ok(StatusCode::NOT_MODIFIED);
     }
+
     api.engine().admit_container(&container).await?;
     match api.containers().start(&container.id).await {
         // A concurrent request started the container.
         Err(ContainersError::InvalidState(_)) if find(&api, &id)?.phase == Phase::Running => {
             Ok(StatusCode::NOT_MODIFIED)
         }
-        result => result.map(|()| StatusCode::NO_CONTENT).map_err(Into::into),
+        Err(error) => Err(error.into()),
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
     }
 }
 
 /// Parses the stop signal and timeout.
 fn stop_options(query: &Query) -> Result<(Option<i32>, Option<Duration>)> {
-    let name = Some(query.get("signal")).filter(|text| !text.is_empty());
-    let signal = name.map(|text| parse_signal(text).map_err(Error::invalid)).transpose()?;
+    let signal = match query.get("signal") {
+        "" => None,
+        name => Some(parse_signal(name).map_err(|error| Error::invalid(error.to_string()))?),
+    };
+
     let timeout = match query.get("t") {
         "" => None,
         text => {
-            let invalid =
-                |_| Error::invalid(format!("invalid t '{text}': expected a number of seconds"));
-            let seconds = text.parse::<i64>().map_err(invalid)?;
+            let seconds: i64 = text.parse().map_err(|_| {
+                Error::invalid(format!("invalid t '{text}': expected a number of seconds"))
+            })?;
+            // A negative timeout is effectively unlimited.
             Some(Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::from(u32::MAX))))
         }
     };
+
     Ok((signal, timeout))
 }
 
@@ -98,12 +106,15 @@ pub async fn kill(
         "" => parse_signal("KILL"),
         name => parse_signal(name),
     };
-    let (signal, container) = (signal.map_err(Error::invalid)?, find(&api, &id)?);
+    let signal = signal.map_err(|error| Error::invalid(error.to_string()))?;
+
+    let container = find(&api, &id)?;
     if container.phase != Phase::Running && !api.containers().is_restarting(&container) {
         let message =
             format!("cannot kill container: {id}: container {} is not running", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     api.containers().kill(&container.id, signal).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -115,6 +126,7 @@ pub async fn pause(State(api): State<Api>, Path(id): Path<String>) -> Result<Sta
         let message = format!("Container {} is already paused", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     ensure_running(&container)?;
     api.engine().pause(&container.id).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -127,6 +139,7 @@ pub async fn unpause(State(api): State<Api>, Path(id): Path<String>) -> Result<S
         let message = format!("Container {} is not paused", container.id);
         return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     api.engine().unpause(&container.id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -149,10 +162,12 @@ pub async fn rename(
     if name.is_empty() {
         return Err(Error::invalid("Neither old nor new names may be empty"));
     }
+
     let container = find(&api, &id)?;
     if container.name == name {
         return Err(Error::invalid("Renaming a container with the same name as its current name"));
     }
+
     api.containers().rename(&container.id, &name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -167,12 +182,14 @@ pub async fn update(
     let container = find(&api, &id)?;
     let current = &container.spec().resources;
     let auto_remove = ContainerSettings::from_container(&container).auto_remove;
+
     let ContainerUpdate { mut resources, restart } =
         parse_update(body, version, current, auto_remove).map_err(|error| Error {
             message: format!("Cannot update container {}: {error}", container.id),
             ..error
         })?;
     let warnings = limits::validate_for_host(&api, &mut resources)?;
+
     let has_changed = serde_json::to_value(&resources).ok() != serde_json::to_value(current).ok();
     api.containers().update(&container.id, has_changed.then_some(resources), restart).await?;
     Ok(Json(UpdateResponse { warnings }))
@@ -180,8 +197,10 @@ pub async fn update(
 
 /// `POST /containers/{id}/resize`
 pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query) -> Result<()> {
-    let (size, container) = (terminal_size(&query)?, find(&api, &id)?);
+    let size = terminal_size(&query)?;
+    let container = find(&api, &id)?;
     ensure_running(&container)?;
+
     api.engine().resize(&container.id, size).await?;
     let attributes = [("height", query.get("h")), ("width", query.get("w"))];
     api.emit_container_event(&container, "resize", &attributes);
@@ -190,16 +209,20 @@ pub async fn resize(State(api): State<Api>, Path(id): Path<String>, query: Query
 
 /// Parses the terminal height and width.
 pub fn terminal_size(query: &Query) -> Result<TerminalSize> {
-    let dimension = |key, name| {
-        let text = query.get(key);
-        let reason = match text.parse::<i128>().map(u32::try_from) {
-            Ok(Ok(size)) => return Ok(u16::try_from(size).unwrap_or(u16::MAX)),
-            Ok(Err(_)) => "value out of range",
-            Err(_) => "invalid syntax",
-        };
-        Err(Error::invalid(format!("invalid resize {name} \"{text}\": {reason}")))
+    Ok(TerminalSize {
+        rows: parse_dimension(query.get("h"), "height")?,
+        columns: parse_dimension(query.get("w"), "width")?,
+    })
+}
+
+/// Accepts any 32-bit unsigned number, and limits it to what a terminal supports.
+fn parse_dimension(text: &str, name: &str) -> Result<u16> {
+    let reason = match text.parse::<i128>().map(u32::try_from) {
+        Ok(Ok(size)) => return Ok(u16::try_from(size).unwrap_or(u16::MAX)),
+        Ok(Err(_)) => "value out of range",
+        Err(_) => "invalid syntax",
     };
-    Ok(TerminalSize { rows: dimension("h", "height")?, columns: dimension("w", "width")? })
+    Err(Error::invalid(format!("invalid resize {name} \"{text}\": {reason}")))
 }
 
 /// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the owning container.
@@ -225,6 +248,7 @@ pub async fn remove(
     if query.flag("link") {
         return Err(Error::invalid(format!("Cannot remove link {id}: expected CONTAINER/NAME")));
     }
+
     let volumes = if query.flag("v") { RemoveVolumes::Anonymous } else { RemoveVolumes::Keep };
     api.containers().remove(&find(&api, &id)?.id, query.flag("force"), volumes).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -240,17 +264,28 @@ pub async fn prune(
     let until = filters.until()?.unwrap_or_else(|| unix_nanos(std::time::SystemTime::now()));
     let should_prune =
         |container: &ContainerState| matches_prune_filters(container, &filters, until);
-    let (mut reclaimed, containers) = (0_u64, api.engine().list());
-    for container in containers.iter().filter(|c| c.phase != Phase::Running && should_prune(c)) {
+
+    let containers = api.engine().list();
+    let mut reclaimed = 0_u64;
+    for container in &containers {
+        if container.phase == Phase::Running || !should_prune(container) {
+            continue;
+        }
         // A concurrently removed container uses no disk space.
         let size = api.engine().writable_layer_size(&container.id).await.unwrap_or(0);
         reclaimed = reclaimed.saturating_add(size);
     }
+
     let removed = api.containers().prune(should_prune).await?;
-    let ids: std::collections::HashSet<&String> = removed.iter().collect();
-    let names = containers.iter().filter(|c| ids.contains(&c.id)).map(|c| c.name.clone());
+
+    let ids: HashSet<&String> = removed.iter().collect();
+    let names = containers
+        .iter()
+        .filter(|container| ids.contains(&container.id))
+        .map(|container| container.name.clone());
     audit.set_objects("container", &names.collect::<Vec<_>>());
     api.events().emit(Event::for_prune("container", reclaimed));
+
     Ok(Json(PruneReport { containers_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
 

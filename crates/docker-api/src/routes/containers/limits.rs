@@ -20,24 +20,21 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
     let cpu_count = u64::try_from(host_resources.nano_cpus).unwrap_or(0) / NANOS_PER_CPU;
     validate_cpus(limits, cpu_count)?;
     validate_memory_nodes(limits)?;
+
     let mut warnings = block_io::discard_unsupported(&mut limits.block_io);
-    let mut warn_discarded = |feature: &str, setting: &str| {
-        warnings.push(format!(
-            "Your kernel does not support {feature} or the cgroup is not mounted. {setting} \
-             discarded."
-        ));
-    };
     if limits.swappiness.is_some() && !cgroup::supports_swappiness() {
         limits.swappiness = None;
-        warn_discarded("memory swappiness capabilities", "Memory swappiness");
+        warnings.push(discarded_warning("memory swappiness capabilities", "Memory swappiness"));
     }
+
     if limits.blkio_weight.is_some() && !cgroup::supports_io_weight() {
         limits.blkio_weight = None;
-        warn_discarded("Block I/O weight", "Weight");
+        warnings.push(discarded_warning("Block I/O weight", "Weight"));
     }
     if limits.blkio_weight.is_some_and(|weight| !BLKIO_WEIGHTS.contains(&weight)) {
         return Err(Error::invalid("Range of blkio weight is from 10 to 1000"));
     }
+
     if limits.oom_kill_disable && !cgroup::supports_oom_kill_disable() {
         limits.oom_kill_disable = false;
         warnings
@@ -48,7 +45,14 @@ pub fn validate_for_host(api: &Api, limits: &mut Resources) -> Result<Vec<String
                        host can run out of memory.";
         warnings.push(warning.into());
     }
+
     Ok(warnings)
+}
+
+fn discarded_warning(feature: &str, setting: &str) -> String {
+    format!(
+        "Your kernel does not support {feature} or the cgroup is not mounted. {setting} discarded."
+    )
 }
 
 /// Validates the CPU limits. Skips validation if `cpu_count` is 0, which means that it is unknown.
@@ -63,22 +67,25 @@ fn validate_cpus(limits: &Resources, cpu_count: u64) -> Result<()> {
              available"
         )));
     }
+
     let Some(text) = &limits.cpuset_cpus else { return Ok(()) };
     let online = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
-    validate_cpuset(text, online.trim(), ("cpus", "CPUs"))
+    validate_cpuset(text, online.trim(), "cpus", "CPUs")
 }
 
 fn validate_memory_nodes(limits: &Resources) -> Result<()> {
     let Some(text) = &limits.cpuset_mems else { return Ok(()) };
     // A kernel without NUMA support has a single node.
     let online = std::fs::read_to_string("/sys/devices/system/node/has_memory");
-    validate_cpuset(text, online.as_deref().map_or("0", str::trim), ("mems", "memory nodes"))
+    validate_cpuset(text, online.as_deref().map_or("0", str::trim), "mems", "memory nodes")
 }
 
 /// Validates that the list `text` is a subset of `online`. `setting` and `noun` are used in the error messages.
-fn validate_cpuset(text: &str, online: &str, (setting, noun): (&str, &str)) -> Result<()> {
-    let invalid = || Error::invalid(format!("Invalid value {text} for cpuset {setting}"));
-    let requested = parse_cpuset(text).ok_or_else(invalid)?;
+fn validate_cpuset(text: &str, online: &str, setting: &str, noun: &str) -> Result<()> {
+    let Some(requested) = parse_cpuset(text) else {
+        return Err(Error::invalid(format!("Invalid value {text} for cpuset {setting}")));
+    };
+
     match parse_cpuset(online) {
         Some(available) if !requested.is_subset(&available) => Err(Error::invalid(format!(
             "Requested {noun} are not available - requested {text}, available: {online}"
@@ -92,7 +99,8 @@ fn parse_cpuset(text: &str) -> Option<BTreeSet<u16>> {
     let mut cpus = BTreeSet::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last) = (first.trim().parse::<u16>().ok()?, last.trim().parse().ok()?);
+        let first: u16 = first.trim().parse().ok()?;
+        let last: u16 = last.trim().parse().ok()?;
         if first > last {
             return None;
         }

@@ -37,9 +37,12 @@ pub fn find_target(api: &Api, name: &str) -> Option<ContainerState> {
 
 /// Returns `HostConfig.Links` with the current container names, or `None` if the request's value applies.
 pub fn host_config_links(api: &Api, parent: &ContainerState) -> Option<Vec<String>> {
-    let links = api.containers().legacy_links(parent).filter(|_| parent.owner() == Owner::User)?;
-    let format = |(target, alias): &(ContainerState, String)| {
-        format!("/{}:/{}/{alias}", target.name, parent.name)
-    };
-    Some(links.iter().map(format).collect())
+    if parent.owner() != Owner::User {
+        return None;
+    }
+
+    let links = api.containers().legacy_links(parent)?;
+    let links =
+        links.iter().map(|(target, alias)| format!("/{}:/{}/{alias}", target.name, parent.name));
+    Some(links.collect())
 }

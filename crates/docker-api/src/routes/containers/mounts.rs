@@ -31,14 +31,17 @@ pub fn resolve(
         require_propagation(&api.system_info().state_dir, mount)?;
         redirect_socket(api.system_info(), mount);
     }
+
     let mut inherited = BTreeMap::new();
     for (container, read_only) in &volumes_from.containers {
-        // Clients pull the image after a 404.
+        // A missing container is not reported as 404, because clients would then pull the image.
         let container = find(api, container).map_err(|error| Error::invalid(error.message))?;
         for ListedMount { mount, .. } in container.mounts() {
             inherited.insert(mount.target.clone(), inherit(mount, *read_only));
         }
     }
+
+    // An inherited mount replaces an anonymous volume with the same target, but no other mount.
     mounts.retain(|mount| {
         !(volumes_from.replaceable.contains(&mount.target) && inherited.contains_key(&mount.target))
     });
@@ -64,12 +67,14 @@ fn require_propagation(state_dir: &Path, mount: &mut Mount) -> Result<()> {
     if !docker_root::overlaps(source, state_dir) {
         return Ok(());
     }
+
     if !mount.options.has_explicit_propagation {
         *propagation = Propagation::Rslave;
     }
     if matches!(propagation, Propagation::Rslave | Propagation::Rshared) {
         return Ok(());
     }
+
     Err(Error::invalid(format!(
         "invalid mount config: must use either propagation mode \"rslave\" or \"rshared\" when \
          mount source is within the daemon root, daemon root: {state_dir:?}, bind mount source: \
@@ -81,15 +86,18 @@ fn require_propagation(state_dir: &Path, mount: &mut Mount) -> Result<()> {
 /// Redirects a mount of Docker's socket to this daemon, unless the daemon restricts that path to read-only access.
 fn redirect_socket(system: &SystemInfo, mount: &mut Mount) {
     let MountKind::Bind { source, .. } = &mut mount.kind else { return };
-    let is_docker_socket =
-        |path: &Path| docker_socket::PATHS.iter().any(|known| Path::new(known) == path);
     if !is_docker_socket(source) {
         return;
     }
+
     let read_only = system.read_only_sockets.iter().find(|path| is_docker_socket(path));
     let socket = read_only.unwrap_or(&system.docker_socket).clone();
     mount.options.requested_source = Some(std::mem::replace(source, socket));
     mount.options.create_source = false;
+}
+
+fn is_docker_socket(path: &Path) -> bool {
+    docker_socket::PATHS.iter().any(|known| Path::new(known) == path)
 }
 
 /// Returns the container's mount points, including volumes declared by its image.
@@ -105,6 +113,7 @@ fn mount_point(ListedMount { mount, source }: ListedMount) -> MountPoint {
         mode: options.mode.clone().unwrap_or_default(),
         ..MountPoint::default()
     };
+
     match kind {
         MountKind::Bind { read_only, propagation, .. } => {
             let propagation = propagation.as_mount_option().into();

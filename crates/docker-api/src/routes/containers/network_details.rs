@@ -24,6 +24,7 @@ pub fn add(
     if let Some(links) = host_config_links(api, container) {
         response.host_config["Links"] = json!(non_empty(links));
     }
+
     let settings = &mut response.network_settings;
     let is_shared =
         matches!(NetworkMembership::from_container(container).network, Mode::Container(_));
@@ -36,6 +37,7 @@ pub fn add(
         };
         settings.sandbox_id.clone_from(&container.id);
     }
+
     if version < SEPARATE_DNS_NAMES && container.owner() == Owner::User {
         let networks =
             settings.networks.iter_mut().filter(|(name, _)| !is_predefined_network(name));

@@ -58,7 +58,9 @@ impl NetworkState {
     /// Collects the state needed to describe `containers`.
     pub async fn collect(api: &Api, containers: &[ContainerState]) -> Self {
         let NodeAssignments { tasks, networks } = (api.system_info().assignments)();
-        let images: BTreeSet<&String> = containers.iter().map(|c| &c.image_id).collect();
+
+        let images: BTreeSet<&String> =
+            containers.iter().map(|container| &container.image_id).collect();
         let mut image_exposed_ports = HashMap::new();
         for id in images {
             // Skip images that were removed concurrently.
@@ -67,20 +69,40 @@ impl NetworkState {
                     .insert(id.clone(), image.config.exposed_ports.into_keys().collect());
             }
         }
-        let local_networks = api.containers().networks().into_iter();
-        let is_restarting = |c: &&ContainerState| api.containers().is_restarting(c);
-        let restarting = containers.iter().filter(is_restarting).map(|c| c.id.clone()).collect();
+
+        let local_networks = api.containers().networks();
+
         let bridge_id = default_network_id();
-        let task_endpoint =
-            |c: &ContainerState| Some((c.id.clone(), api.task_endpoint(c, &bridge_id)?));
-        let instance =
-            |n: &Network| Some((n.id.clone(), api.containers().sandboxes().instance(&n.id)?));
+        let mut restarting = BTreeSet::new();
+        let mut task_endpoints = HashMap::new();
+        for container in containers {
+            if api.containers().is_restarting(container) {
+                restarting.insert(container.id.clone());
+            }
+            if let Some(endpoint) = api.task_endpoint(container, &bridge_id) {
+                task_endpoints.insert(container.id.clone(), endpoint);
+            }
+        }
+
+        let mut instances = HashMap::new();
+        for network in &networks {
+            if let Some(instance) = api.containers().sandboxes().instance(&network.id) {
+                instances.insert(network.id.clone(), instance);
+            }
+        }
+
         Self {
-            instances: networks.iter().filter_map(instance).collect(),
-            task_endpoints: containers.iter().filter_map(task_endpoint).collect(),
+            instances,
+            task_endpoints,
             tasks: tasks.into_iter().map(|task| (task.id.clone(), task)).collect(),
-            swarm_networks: networks.into_iter().map(|n| (n.id.clone(), n)).collect(),
-            local_networks: local_networks.map(|n| (n.id.clone(), n)).collect(),
+            swarm_networks: networks
+                .into_iter()
+                .map(|network| (network.id.clone(), network))
+                .collect(),
+            local_networks: local_networks
+                .into_iter()
+                .map(|network| (network.id.clone(), network))
+                .collect(),
             image_exposed_ports,
             restarting,
             link_names: OnceLock::new(),
@@ -112,6 +134,7 @@ impl NetworkState {
         if ContainerSettings::stored_request(container)["Config"]["NetworkDisabled"] == true {
             return Networks::default();
         }
+
         let networks = self.configured_networks(container);
         let is_new = container.owner() == Owner::User && container.phase == Phase::Created;
         if is_new { networks.into_unresolved() } else { networks }
@@ -121,55 +144,76 @@ impl NetworkState {
         if let Some(name) = mode_network(container) {
             return Networks(vec![(name.to_owned(), Endpoint::predefined(name, container))]);
         }
-        let Some(task) = self.task(container) else { return self.standalone_networks(container) };
-        let endpoints = task.networks.iter().filter_map(|attachment| {
-            let network = self.swarm_networks.get(&attachment.network_id)?;
+
+        match self.task(container) {
+            Some(task) => self.task_networks(container, task),
+            None => self.standalone_networks(container),
+        }
+    }
+
+    /// Returns the networks of a task container.
+    fn task_networks(&self, container: &ContainerState, task: &Task) -> Networks {
+        let mut endpoints = Vec::new();
+        for attachment in &task.networks {
+            let Some(network) = self.swarm_networks.get(&attachment.network_id) else { continue };
             let address = attachment.address.parse::<Ipv4Addr>().ok();
-            let instance = self.instances.get(&network.id);
-            let mut subnets = network.subnets();
-            subnets.extend(instance.zip(address).map(|(instance, ip)| instance.subnet_of(ip).0));
-            let subnet = subnets.iter().find(|net| address.is_some_and(|ip| net.contains(&ip)));
             let endpoint = Endpoint::new(&network.id, &container.id)
-                .with_ipv4(address, subnet.map(|subnet| subnet.prefix_len()))
+                .with_ipv4(address, address.and_then(|address| self.prefix_len(network, address)))
                 .with_ipv6(task_ipv6(task, network, address), ipv6_subnet(network))
                 .with_own_mac(network.driver() != swarm_api::Driver::Ipvlan)
                 .with_static_ip(address)
                 .with_names(&attachment.aliases, &attachment.aliases);
-            Some((network.spec_name().to_owned(), endpoint))
-        });
-        let bridge = self.local_networks.get(&default_network_id()).filter(|_| uses_bridge(task));
-        let bridge = bridge.map(|network| {
+            endpoints.push((network.spec_name().to_owned(), endpoint));
+        }
+
+        if uses_bridge(task)
+            && let Some(bridge) = self.local_networks.get(&default_network_id())
+        {
             // As in Docker, a stopped container lists the network without an address.
             let config = self.task_endpoints.get(&container.id).cloned().unwrap_or_default();
-            (network.name.clone(), local_endpoint(network, container, &config, &[]))
-        });
-        Networks(endpoints.chain(bridge).collect())
+            endpoints.push((bridge.name.clone(), local_endpoint(bridge, container, &config, &[])));
+        }
+
+        Networks(endpoints)
+    }
+
+    /// Returns the prefix length of the subnet that contains `address`. If the network is
+    /// configured per node, the subnet may be that of the local instance.
+    fn prefix_len(&self, network: &Network, address: Ipv4Addr) -> Option<u8> {
+        let mut subnets = network.subnets();
+        if let Some(instance) = self.instances.get(&network.id) {
+            let (subnet, _gateway) = instance.subnet_of(address);
+            subnets.push(subnet);
+        }
+
+        let subnet = subnets.iter().find(|subnet| subnet.contains(&address))?;
+        Some(subnet.prefix_len())
     }
 
     /// Returns the networks of a standalone container.
     fn standalone_networks(&self, container: &ContainerState) -> Networks {
-        let endpoints = NetworkMembership::from_container(container).endpoints;
-        // A running container loses its cluster networks when the node leaves the cluster.
-        let is_listed = |config: &&EndpointConfig| {
-            config.cluster.is_none()
-                || config.address.is_some()
-                || container.phase != Phase::Running
-        };
-        let endpoints = endpoints.iter().filter(is_listed).map(|config| {
+        let mut endpoints = Vec::new();
+
+        for config in &NetworkMembership::from_container(container).endpoints {
             let names = config.dns_names(container);
+
             if let Some(network) = &config.cluster {
-                return (
-                    network.name.clone(),
-                    cluster_endpoint(network, container, config, &names),
-                );
+                // A running container loses its cluster networks when the node leaves the cluster.
+                if config.address.is_none() && container.phase == Phase::Running {
+                    continue;
+                }
+                let endpoint = cluster_endpoint(network, container, config, &names);
+                endpoints.push((network.name.clone(), endpoint));
+            } else if let Some(network) = self.local_networks.get(&config.network) {
+                let names = if network.is_default() { Vec::new() } else { names };
+                let endpoint = local_endpoint(network, container, config, &names);
+                endpoints.push((network.name.clone(), endpoint));
+            } else {
+                endpoints.push((config.network.clone(), Endpoint::default().with_config(config)));
             }
-            let Some(network) = self.local_networks.get(&config.network) else {
-                return (config.network.clone(), Endpoint::default().with_config(config));
-            };
-            let names = if network.is_default() { Vec::new() } else { names };
-            (network.name.clone(), local_endpoint(network, container, config, &names))
-        });
-        Networks(endpoints.collect())
+        }
+
+        Networks(endpoints)
     }
 
     /// Returns the host ports that are bound for the container while it is running.
@@ -178,14 +222,14 @@ impl NetworkState {
             return Vec::new();
         }
         if container.owner() == Owner::User {
-            return ContainerSettings::from_container(container)
-                .bound_ports
-                .iter()
-                .map(standalone_binding)
-                .collect();
+            let settings = ContainerSettings::from_container(container);
+            return settings.bound_ports.iter().map(standalone_binding).collect();
         }
-        let status = self.task(container).and_then(|task| task.status.as_ref());
-        status.map_or_else(Vec::new, |status| status.host_ports.iter().map(task_binding).collect())
+
+        match self.task(container).and_then(|task| task.status.as_ref()) {
+            Some(status) => status.host_ports.iter().map(task_binding).collect(),
+            None => Vec::new(),
+        }
     }
 
     /// Returns the ports exposed by the container or its image.
@@ -196,6 +240,7 @@ impl NetworkState {
             let settings = ContainerSettings::from_container(container);
             let configured = settings.exposed.into_iter();
             ports.extend(configured.map(|(port, protocol)| format!("{port}/{protocol}")));
+
             let mut seen = HashSet::new();
             ports.retain(|name| seen.insert(name.clone()));
         }
@@ -207,22 +252,33 @@ impl NetworkState {
         if container.phase != Phase::Running {
             return Vec::new();
         }
+
         let bindings = self.port_bindings(container);
         let bound_names: HashSet<String> = bindings.iter().map(PortBinding::port_key).collect();
-        let is_unpublished = |name: &String| !bound_names.contains(name);
-        let exposed = self.exposed_ports(container).into_iter().filter(is_unpublished);
-        let exposed = exposed.filter_map(|name| {
-            let (port, protocol) = name.split_once('/')?;
-            let private_port = port.parse::<u16>().ok()?.into();
-            Some(Port { private_port, protocol: protocol.to_owned(), ..Port::default() })
-        });
-        let published = bindings.into_iter().map(|port| Port {
-            ip: port.host_ip,
-            private_port: port.target,
-            public_port: Some(port.published),
-            protocol: port.protocol.to_owned(),
-        });
-        published.chain(exposed).collect()
+
+        let mut ports = Vec::new();
+        for binding in bindings {
+            ports.push(Port {
+                ip: binding.host_ip,
+                private_port: binding.target,
+                public_port: Some(binding.published),
+                protocol: binding.protocol.to_owned(),
+            });
+        }
+
+        for name in self.exposed_ports(container) {
+            if !bound_names.contains(&name)
+                && let Some((port, protocol)) = name.split_once('/')
+                && let Ok(port) = port.parse::<u16>()
+            {
+                ports.push(Port {
+                    private_port: port.into(),
+                    protocol: protocol.to_owned(),
+                    ..Port::default()
+                });
+            }
+        }
+        ports
     }
 
     /// Returns `NetworkSettings.Ports`, including exposed ports that are not published.
@@ -234,6 +290,7 @@ impl NetworkState {
         if container.owner() == Owner::User && container.phase != Phase::Running {
             return ports;
         }
+
         ports.extend(self.exposed_ports(container).into_iter().map(|name| (name, None)));
         for port in self.port_bindings(container) {
             let bindings = ports.entry(port.port_key()).or_default().get_or_insert_default();
@@ -272,8 +329,10 @@ fn ipv6_subnet(network: &Network) -> Option<Ipv6Subnet> {
 /// Returns the task's static IPv6 address, or else the one derived from its IPv4 `address`.
 fn task_ipv6(task: &Task, network: &Network, address: Option<Ipv4Addr>) -> Option<Ipv6Addr> {
     let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(&network.id));
-    let derived = || Some(ipv6_subnet(network)?.derive_address(address?));
-    config.and_then(|config| config.static_ipv6()).or_else(derived)
+    match config.and_then(|config| config.static_ipv6()) {
+        Some(static_address) => Some(static_address),
+        None => Some(ipv6_subnet(network)?.derive_address(address?)),
+    }
 }
 
 /// Returns whether a task requests the `bridge` network or was created without networks.
@@ -295,7 +354,7 @@ fn local_endpoint(
         .with_ipv4(config.address, subnet.map(|subnet| subnet.prefix_len()))
         .with_own_mac(network.has_own_macs())
         .with_ipv6(config.ipv6_address(network), network.ipv6())
-        .with_gateway(gateway.filter(|_| network.has_gateway()))
+        .with_gateway(if network.has_gateway() { gateway } else { None })
         .with_config(config)
         .with_names(&config.aliases, names)
 }
@@ -307,14 +366,16 @@ fn cluster_endpoint(
     config: &EndpointConfig,
     names: &[String],
 ) -> Endpoint {
-    let subnet6 = network.ipv6().filter(|_| config.address.is_some());
-    let address6 = subnet6.and_then(|subnet6| Some(subnet6.derive_address(config.address?)));
-    Endpoint::new(&network.id, &container.id)
-        .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()))
-        .with_ipv6(address6, subnet6)
-        .with_gateway(config.address.map(|_| network.gateway))
-        .with_config(config)
-        .with_names(&config.aliases, names)
+    let mut endpoint = Endpoint::new(&network.id, &container.id)
+        .with_ipv4(config.address, config.address.map(|_| network.subnet.prefix_len()));
+
+    if let Some(address) = config.address {
+        let subnet6 = network.ipv6();
+        let address6 = subnet6.map(|subnet6| subnet6.derive_address(address));
+        endpoint = endpoint.with_ipv6(address6, subnet6).with_gateway(Some(network.gateway));
+    }
+
+    endpoint.with_config(config).with_names(&config.aliases, names)
 }
 
 fn task_binding(port: &PortConfig) -> PortBinding {

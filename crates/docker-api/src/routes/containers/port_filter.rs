@@ -11,15 +11,17 @@ pub struct PortFilter(Vec<(RangeInclusive<u32>, String)>);
 impl PortFilter {
     /// Parses the values of the filter `key`.
     pub fn parse(key: &str, values: &[String]) -> Result<Self> {
-        let parse_value = |text: &String| {
-            parse_range(text).ok_or_else(|| {
-                Error::invalid(format!(
+        let mut ranges = Vec::new();
+        for text in values {
+            let Some(range) = parse_range(text) else {
+                return Err(Error::invalid(format!(
                     "invalid filter '{key}={text}': expected PORT or START-END, optionally \
                      followed by /tcp, /udp or /sctp"
-                ))
-            })
-        };
-        values.iter().map(parse_value).collect::<Result<_>>().map(Self)
+                )));
+            };
+            ranges.push(range);
+        }
+        Ok(Self(ranges))
     }
 
     /// Returns whether the filter has no values.
@@ -34,10 +36,8 @@ impl PortFilter {
 
     /// Returns whether a port in the form `80/tcp` matches the filter.
     pub fn matches_port_key(&self, port_key: &str) -> bool {
-        let port = port_key
-            .split_once('/')
-            .and_then(|(port, protocol)| Some((port.parse().ok()?, protocol)));
-        port.is_some_and(|(port, protocol)| self.matches(port, protocol))
+        let Some((port, protocol)) = port_key.split_once('/') else { return false };
+        port.parse().is_ok_and(|port| self.matches(port, protocol))
     }
 }
 
@@ -46,6 +46,7 @@ fn parse_range(text: &str) -> Option<(RangeInclusive<u32>, String)> {
     let protocol = protocol.to_ascii_lowercase();
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     let range = u32::from(first.parse::<u16>().ok()?)..=u32::from(last.parse::<u16>().ok()?);
+
     let is_supported = matches!(protocol.as_str(), "tcp" | "udp" | "sctp");
     (is_supported && !range.is_empty()).then_some((range, protocol))
 }

@@ -24,9 +24,9 @@ pub async fn connect(
     let port = port.ok_or_else(|| {
         Error::invalid(format!("invalid port '{text}': expected a number from 1 to 65535"))
     })?;
-    let upgrade = UpgradeRequest::from_request(&mut request);
-    let upgrade = upgrade
+    let upgrade = UpgradeRequest::from_request(&mut request)
         .ok_or_else(|| Error::invalid("this endpoint requires a connection upgrade to tcp"))?;
+
     let container = find(&api, &id)?;
     let mut upstream = api.containers().dial(&container.id, port).await?;
     Ok(upgrade.accept_protocol("tcp", move |mut client| async move {

@@ -1,11 +1,13 @@
 //! Container resource statistics and process lists.
 
 use std::convert::Infallible;
+use std::io;
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
 use axum::body::Body;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Json, Response};
 use futures::stream;
@@ -47,24 +49,29 @@ pub async fn stats(
 ) -> Result<Response> {
     let container = find(&api, &id)?;
     let is_stream = query.get("stream").is_empty() || query.flag("stream");
-    let baseline = Sample::default();
+
     if !is_stream {
-        let baseline =
-            if query.flag("one-shot") { baseline } else { take_baseline(&api, &container).await? };
+        let baseline = if query.flag("one-shot") {
+            Sample::default()
+        } else {
+            take_baseline(&api, &container).await?
+        };
         let current = Sample::take(&api, &container).await?;
         return Ok(Json(current.to_stats(&container, &baseline)).into_response());
     }
-    let samples =
-        stream::unfold((api, container, baseline), |(api, container, previous)| async move {
-            if previous.taken_at.is_some() {
-                sleep(SAMPLE_INTERVAL).await;
-            }
-            // The container may have been removed since the last sample.
-            let container = find(&api, &container.id).ok()?;
-            let current = Sample::take(&api, &container).await.ok()?;
-            let line = json_line(&current.to_stats(&container, &previous), "\n");
-            Some((Ok::<_, Infallible>(line), (api, container, current)))
-        });
+
+    let initial = (api, container, Sample::default());
+    let samples = stream::unfold(initial, |(api, container, previous)| async move {
+        if previous.taken_at.is_some() {
+            sleep(SAMPLE_INTERVAL).await;
+        }
+
+        // The container may have been removed since the last sample.
+        let container = find(&api, &container.id).ok()?;
+        let current = Sample::take(&api, &container).await.ok()?;
+        let line = json_line(&current.to_stats(&container, &previous), "\n");
+        Some((Ok::<_, Infallible>(line), (api, container, current)))
+    });
     Ok(([(CONTENT_TYPE, "application/json")], Body::from_stream(samples)).into_response())
 }
 
@@ -94,26 +101,30 @@ impl Sample {
         if container.phase != Phase::Running {
             return Ok(Self::default());
         }
+
         let usage = api.engine().usage(&container.id).await?;
         let traffic = api.engine().traffic(&container.id).await?;
         let traffic = traffic.into_iter().filter(|(name, _)| name != "lo").collect();
-        let read = async |path| tokio::fs::read_to_string(path).await.unwrap_or_default();
-        let host_cpu_nanos = parse_host_cpu(&read("/proc/stat").await);
-        let host_memory = parse_host_memory(&read("/proc/meminfo").await);
+
+        let stat = tokio::fs::read_to_string("/proc/stat").await.unwrap_or_default();
+        let meminfo = tokio::fs::read_to_string("/proc/meminfo").await.unwrap_or_default();
+        let host_cpu_nanos = parse_host_cpu(&stat);
+        let host_memory = parse_host_memory(&meminfo);
+
         Ok(Self { taken_at: Some(SystemTime::now()), usage, traffic, host_cpu_nanos, host_memory })
     }
 
     fn to_stats(&self, container: &ContainerState, previous: &Self) -> Stats {
-        let time = |instant: Option<SystemTime>| rfc3339_or_zero(instant.map(timestamp).as_ref());
         let usage = &self.usage;
         let limit = container.spec().resources.memory.or(usage.memory_limit).or(self.host_memory);
         let networks =
             self.traffic.iter().map(|(name, traffic)| (name.clone(), network_stats(traffic)));
+
         Stats {
             id: container.id.clone(),
             name: format!("/{}", container.name),
-            read: time(self.taken_at),
-            preread: time(previous.taken_at),
+            read: rfc3339_or_zero(self.taken_at.map(timestamp).as_ref()),
+            preread: rfc3339_or_zero(previous.taken_at.map(timestamp).as_ref()),
             pids_stats: PidsStats { current: usage.pids, limit: usage.pids_limit.unwrap_or(0) },
             blkio_stats: blkio_stats(&usage.disks),
             cpu_stats: self.cpu_stats(),
@@ -165,7 +176,8 @@ fn parse_host_memory(meminfo: &str) -> Option<u64> {
 }
 
 fn network_stats(traffic: &Traffic) -> NetworkStats {
-    let (received, sent) = (&traffic.received, &traffic.sent);
+    let received = &traffic.received;
+    let sent = &traffic.sent;
     NetworkStats {
         rx_bytes: received.bytes,
         rx_packets: received.packets,
@@ -179,15 +191,17 @@ fn network_stats(traffic: &Traffic) -> NetworkStats {
 }
 
 fn blkio_stats(disks: &[DiskUsage]) -> BlkioStats {
-    let entry = |disk: &DiskUsage, op: &str, value: u64| BlkioEntry {
-        major: disk.major,
-        minor: disk.minor,
-        op: op.to_owned(),
-        value,
-    };
-    let entries =
-        |disk| [entry(disk, "read", disk.read_bytes), entry(disk, "write", disk.written_bytes)];
-    let bytes: Vec<BlkioEntry> = disks.iter().flat_map(entries).collect();
+    let mut bytes = Vec::new();
+    for disk in disks {
+        for (op, value) in [("read", disk.read_bytes), ("write", disk.written_bytes)] {
+            bytes.push(BlkioEntry {
+                major: disk.major,
+                minor: disk.minor,
+                op: op.to_owned(),
+                value,
+            });
+        }
+    }
     BlkioStats { io_service_bytes_recursive: non_empty(bytes), ..BlkioStats::default() }
 }
 
@@ -201,48 +215,71 @@ pub async fn top(
     api.ensure_can_see_details(&container)?;
     if container.phase != Phase::Running {
         let message = format!("container {} is not running", container.id);
-        return Err(Error::new(axum::http::StatusCode::CONFLICT, message));
+        return Err(Error::new(StatusCode::CONFLICT, message));
     }
+
     let pids = api.engine().processes(&container.id).await?;
     let args = match query.get("ps_args") {
         "" => "-ef",
         args => args,
     };
+
     // Output rows are filtered by the column titled PID. Giving that title to another column (`-o uid=PID`) would reveal
     // processes outside the container.
     if api.is_restricted() && args.contains('=') {
         let message = "only admins can rename columns in ps_args";
-        return Err(Error::new(axum::http::StatusCode::FORBIDDEN, message));
+        return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
-    let ps_error = |reason: &str| {
-        let message = format!("ps {args} failed: {reason}");
-        Error::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, message)
-    };
-    let pid_list = pids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let mut output = run_ps(args, Some(&pid_list)).await.map_err(|reason| ps_error(&reason))?;
-    if !output.status.success() {
-        // Some options cannot be combined with a PID list.
-        output = run_ps(args, None).await.map_err(|reason| ps_error(&reason))?;
-    }
-    if !output.status.success() {
-        // The first line is the error message; the rest is usage text.
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        let reason = stderr.trim().lines().next().unwrap_or_default();
-        return Err(ps_error(reason.trim_start_matches("error: ")));
-    }
-    let text = String::from_utf8_lossy(&output.stdout);
-    let list = parse_ps_output(&text, &pids).ok_or_else(|| ps_error("output has no PID column"))?;
+
+    let list = list_processes(args, &pids).await.map_err(|error| {
+        Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("ps {args} failed: {error}"))
+    })?;
     api.emit_container_event(&container, "top", &[]);
     Ok(Json(list))
 }
 
+/// The reason why `ps` did not produce a process list.
+#[derive(Debug, thiserror::Error)]
+enum PsError {
+    #[error("timed out")]
+    TimedOut,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// `ps` failed with this message on stderr.
+    #[error("{0}")]
+    Failed(String),
+    #[error("output has no PID column")]
+    NoPidColumn,
+}
+
+/// Describes the processes `pids` with the columns that `args` select.
+async fn list_processes(args: &str, pids: &[i32]) -> Result<ProcessList, PsError> {
+    let pid_list = pids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let mut output = run_ps(args, Some(&pid_list)).await?;
+    if !output.status.success() {
+        // Some options cannot be combined with a PID list.
+        output = run_ps(args, None).await?;
+    }
+
+    if !output.status.success() {
+        // The first line is the error message; the rest is usage text.
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let reason = stderr.trim().lines().next().unwrap_or_default();
+        return Err(PsError::Failed(reason.trim_start_matches("error: ").to_owned()));
+    }
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    parse_ps_output(&text, pids).ok_or(PsError::NoPidColumn)
+}
+
 /// Runs `ps` with `args`, restricted to the comma-separated `pids` if specified.
-async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, String> {
+async fn run_ps(args: &str, pids: Option<&str>) -> Result<Output, PsError> {
     let mut ps = Command::new("ps");
     ps.args(args.split_whitespace()).args(pids.map(|list| format!("-q{list}")));
     ps.env_remove("NOTIFY_SOCKET").uid(UNUSED_UID).gid(UNUSED_UID).kill_on_drop(true);
-    let output = timeout(PS_TIMEOUT, ps.output()).await;
-    output.map_err(|_| "timed out".to_owned())?.map_err(|error| error.to_string())
+
+    let output = timeout(PS_TIMEOUT, ps.output()).await.map_err(|_| PsError::TimedOut)?;
+    Ok(output?)
 }
 
 /// Parses `ps` output into titles and the rows for `pids`. The last column may contain spaces.
@@ -250,15 +287,21 @@ fn parse_ps_output(text: &str, pids: &[i32]) -> Option<ProcessList> {
     let mut lines = text.lines();
     let titles: Vec<String> = lines.next()?.split_whitespace().map(str::to_owned).collect();
     let pid_column = titles.iter().position(|title| title == "PID")?;
-    let parse_row = |line: &str| {
+
+    let mut processes = Vec::new();
+    for line in lines {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let in_container = pids.contains(&fields.get(pid_column)?.parse().ok()?);
-        let (columns, rest) = fields.split_at_checked(titles.len() - 1)?;
-        let last = [rest.join(" ")];
-        let row = columns.iter().map(|field| (*field).to_owned()).chain(last);
-        in_container.then(|| row.collect::<Vec<String>>())
-    };
-    let processes = lines.filter_map(parse_row).collect();
+        let pid = fields.get(pid_column).and_then(|pid| pid.parse::<i32>().ok());
+        if !pid.is_some_and(|pid| pids.contains(&pid)) {
+            continue;
+        }
+
+        let Some((columns, rest)) = fields.split_at_checked(titles.len() - 1) else { continue };
+        let mut row: Vec<String> = columns.iter().map(|field| (*field).to_owned()).collect();
+        row.push(rest.join(" "));
+        processes.push(row);
+    }
+
     Some(ProcessList { titles, processes })
 }
 

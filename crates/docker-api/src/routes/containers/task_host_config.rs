@@ -14,6 +14,7 @@ pub fn apply(config: &mut HostConfig, spec: &ContainerSpec, task: Option<&Task>)
     config.extra_hosts = non_empty::<Vec<_>>(hosts.collect());
     // As in Docker with `userns-remap`, the empty mode selects the daemon's default.
     config.userns_mode = if spec.users.is_some() { "" } else { "host" }.into();
+
     let Some(requested) = task.and_then(|task| task.spec.as_ref()?.container.as_ref()) else {
         return;
     };

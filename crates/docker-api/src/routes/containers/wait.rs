@@ -26,6 +26,7 @@ pub async fn wait(
         "removed" => WaitCondition::Removed,
         other => return Err(Error::invalid(format!("invalid condition: \"{other}\""))),
     };
+
     // Start waiting now, so that an exit is not missed if the client reads the body later.
     let exit = api.engine().wait_for(&find(&api, &id)?.id, condition)?;
     let body = stream::once(async move {

@@ -45,6 +45,7 @@ async fn open_session(
         stdin: config.stdin && !detached,
         detached,
     };
+
     let result =
         api.engine().open_session(&config.container, config.command.clone(), streams).await;
     match &result {
@@ -83,6 +84,7 @@ pub async fn start_attached(
     upgrade: Option<UpgradeRequest>,
 ) -> Result<Response> {
     exec.mark_running()?;
+
     let Some(upgrade) = upgrade else {
         let session = match open_session(api, &exec, size, !has_attached_streams(&exec)).await {
             Ok((session, _)) => session,
@@ -90,6 +92,7 @@ pub async fn start_attached(
                 return Ok(format.response_with_body(Body::from(error_frame(format, &error))));
             }
         };
+
         let frames =
             stream::unfold(ExecOutput { session, exec, format }, |mut output| async move {
                 let frame = output.next_frame().await?;
@@ -97,7 +100,9 @@ pub async fn start_attached(
             });
         return Ok(format.response_with_body(api.stream_body(frames)));
     };
-    let (api, mut guard) = (api.clone(), UpgradeGuard(Some(exec)));
+
+    let api = api.clone();
+    let mut guard = UpgradeGuard(Some(exec));
     // The Docker SDK for Python drops data that arrives together with the response headers, so start the command only
     // after the headers are sent.
     Ok(upgrade.accept_raw_stream(format.content_type(), move |client| async move {
@@ -181,6 +186,7 @@ impl ExecOutput {
                     return None;
                 }
             };
+
             let config = &self.exec.config;
             if config.has_terminal
                 || (stream == 1 && config.stdout)
@@ -197,12 +203,14 @@ impl ExecOutput {
 /// Forwards the streams until the command exits or the client disconnects or detaches.
 async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, input: SessionInput) {
     let (reader, mut writer) = split(client);
-    let (detached, disconnected) = (CancellationToken::new(), CancellationToken::new());
+    let detached = CancellationToken::new();
+    let disconnected = CancellationToken::new();
     let config = &output.exec.config;
     let keys = (config.has_terminal && config.stdin).then(|| config.parsed_detach_keys.clone());
     let input_task =
         tokio::spawn(forward_input(reader, input, keys, detached.clone(), disconnected.clone()));
     let input_task = AbortOnDropHandle::new(input_task);
+
     loop {
         let frame = tokio::select! {
             frame = output.next_frame() => frame,
@@ -216,12 +224,14 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, inpu
                 return wait_for_exit(output.session, output.exec).await;
             }
         };
+
         let Some(frame) = frame else { break };
         if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
             output.exec.mark_exited(EXIT_SIGHUP);
             return;
         }
     }
+
     let _ = writer.shutdown().await;
     drop(output);
     // Closing a socket with unread input resets the connection, which fails the client and can discard the end of the output.
@@ -237,7 +247,10 @@ async fn forward_input(
     detached: CancellationToken,
     disconnected: CancellationToken,
 ) {
-    let (mut buffer, mut input) = (vec![0; STDIN_BUFFER_SIZE], Some(input));
+    let mut buffer = vec![0; STDIN_BUFFER_SIZE];
+    // `None` after the first EOF.
+    let mut input = Some(input);
+
     loop {
         let data = match reader.read(&mut buffer).await {
             Ok(0) => match input.take() {
@@ -251,14 +264,14 @@ async fn forward_input(
             Ok(count) => &buffer[..count],
             Err(_) => return disconnected.cancel(),
         };
+
         let filtered = match &mut keys {
             None => Some(data.to_vec()),
             Some(keys) => keys.filter(data),
         };
-        match (filtered, &mut input) {
-            (Some(filtered), Some(input)) => input.write(&filtered).await,
-            (Some(_), None) => {}
-            (None, _) => return detached.cancel(),
+        let Some(filtered) = filtered else { return detached.cancel() };
+        if let Some(input) = &mut input {
+            input.write(&filtered).await;
         }
     }
 }

@@ -15,12 +15,14 @@ const BODY_SOURCE: &str = "-";
 
 /// Imports the archive in `body` or at a URL, and streams the new image ID.
 pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
-    let (new_image, images) = (parse_options(query), api.engine().images().clone());
+    let new_image = parse_options(query);
+    let images = api.engine().images().clone();
     let url = match query.get("fromSrc") {
         BODY_SOURCE => None,
         url if url.contains("://") => Some(url.to_owned()),
         address => Some(format!("http://{address}")),
     };
+
     let owned_api = api.clone();
     json_progress::respond(api, |progress| async move {
         let image = match url {
@@ -33,6 +35,7 @@ pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
                 upload::receive(body, |_| (), import).await?
             }
         };
+
         emit_event(&owned_api, "import", &image.id, &image.id, &image.config.labels);
         progress.send(ProgressMessage::status(image.id)).await;
         Ok(())
@@ -45,11 +48,13 @@ fn parse_options(query: &Query) -> Result<NewImage> {
     if let Some(platform) = platform.as_ref().filter(|platform| platform.os != "linux") {
         return Err(Error::invalid(format!("{platform}: operating system is not supported")));
     }
+
     let repository = query.get("repo");
     let comment = match query.get("message") {
         "" => format!("Imported from {}", without_secrets(query.get("fromSrc"))),
         message => message.to_owned(),
     };
+
     let mut new_image = NewImage {
         name: (!repository.is_empty()).then(|| join_reference(repository, query.get("tag"))),
         origin: Origin { comment, ..Origin::default() },
@@ -64,9 +69,12 @@ fn parse_options(query: &Query) -> Result<NewImage> {
 /// Removes the credentials and the query from a URL, because viewers can read the comment of an image.
 fn without_secrets(url: &str) -> String {
     let url = url.split('?').next().unwrap_or_default();
-    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |index| index + "://".len()));
+    let authority_start = url.find("://").map_or(0, |index| index + "://".len());
+    let (scheme, rest) = url.split_at(authority_start);
+
     let authority = rest.split('/').next().unwrap_or_default();
-    format!("{scheme}{}", &rest[authority.rfind('@').map_or(0, |index| index + 1)..])
+    let host_start = authority.rfind('@').map_or(0, |index| index + 1);
+    format!("{scheme}{}", &rest[host_start..])
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ pub fn inspect_response(image: &Image, origin: Origin) -> ImageInspect {
         stop_signal: stored.stop_signal,
         shell: stored.shell,
     };
+
     let layers = image.layers.iter().map(|layer| layer.diff_id.clone()).collect();
     ImageInspect {
         id: image.id.clone(),
@@ -70,6 +71,7 @@ pub fn healthcheck(check: &Healthcheck) -> container::Healthcheck {
 pub fn history(image: &Image) -> Vec<HistoryEntry> {
     let mut layers = image.layers.iter();
     let mut entries = Vec::new();
+
     // An imported image has no history, so report one entry per layer.
     let placeholders = vec![History::default(); image.layers.len()];
     let steps = if image.history.is_empty() { &placeholders } else { &image.history };
@@ -84,9 +86,11 @@ pub fn history(image: &Image) -> Vec<HistoryEntry> {
             comment: step.comment.clone(),
         });
     }
+
     entries.reverse();
     if let Some(newest) = entries.first_mut() {
-        (newest.id, newest.tags) = (image.id.clone(), Some(image.repo_tags.clone()));
+        newest.id.clone_from(&image.id);
+        newest.tags = Some(image.repo_tags.clone());
     }
     entries
 }

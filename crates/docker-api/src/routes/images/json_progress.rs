@@ -72,6 +72,7 @@ impl ProgressWriter {
         }
         last_update.insert(id.to_owned(), now);
         drop(last_update);
+
         let detail = ProgressDetail { current: Some(current), total };
         self.try_send(id, status, detail, format_bar(current, total));
     }
@@ -96,9 +97,11 @@ fn format_bar(current: u64, total: u64) -> String {
     if total == 0 {
         return format_decimal(current);
     }
+
     let filled = (current.min(total).saturating_mul(BAR_WIDTH) / total) as usize;
-    let (filled, padding) = ("=".repeat(filled), " ".repeat(BAR_WIDTH as usize - filled));
-    format!("[{filled}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
+    let bar = "=".repeat(filled);
+    let padding = " ".repeat(BAR_WIDTH as usize - filled);
+    format!("[{bar}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
 }
 
 /// Runs `operation` and streams its progress as the response. The operation is aborted when the response is dropped, for
@@ -114,18 +117,25 @@ where
         last_update: Arc::default(),
         audit_status: status.clone(),
     });
+
     let status_extension = Extension(status.clone());
     let task = AbortOnDropHandle::new(tokio::spawn(async move {
-        let result = operation.await;
-        status.set(result.as_ref().map_or_else(|error| error.status, |()| StatusCode::OK));
-        if let Err(error) = result {
-            let _ = sender.send(Message::Failed(error)).await;
+        match operation.await {
+            Ok(()) => status.set(StatusCode::OK),
+            Err(error) => {
+                status.set(error.status);
+                let _ = sender.send(Message::Failed(error)).await;
+            }
         }
     }));
+
+    // Until the first line is sent, an error can still become the response status.
     let first = match receiver.recv().await {
         Some(Message::Failed(error)) => return Err(error),
         first => first,
     };
+
+    // The stream owns the task, so that dropping the response aborts the operation.
     let rest = stream::unfold((receiver, task), |(mut receiver, task)| async move {
         receiver.recv().await.map(|next| (next, (receiver, task)))
     });

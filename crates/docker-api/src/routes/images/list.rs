@@ -28,6 +28,7 @@ pub async fn list(
 ) -> Result<Json<Vec<image::ImageSummary>>> {
     let mut filters = query.filters(FILTERS)?;
     filters.validate(&[("dangling", BOOL_VALUES)])?;
+
     let mut images = api.engine().images().list().await?;
     let (since, before) = time_range(&api, &filters).await?;
     images.retain(|image| {
@@ -36,6 +37,7 @@ pub async fn list(
             && created < before
             && matches_filters(image, &filters)
     });
+
     if version < Version::new(1, 41) && !query.get("filter").is_empty() {
         filters = filters.with("reference", query.get("filter"));
     }
@@ -48,6 +50,7 @@ pub async fn list(
         }
         images.retain(|image| !image.repo_tags.is_empty() || !image.repo_digests.is_empty());
     }
+
     images.sort_by_cached_key(|image| Reverse(created_nanos(image.created.as_deref())));
     let mut entries: Vec<_> = images.iter().map(summary).collect();
     if query.flag("shared-size") {
@@ -56,17 +59,25 @@ pub async fn list(
     if version >= Version::new(1, 51) {
         usage::add_container_counts(&api, &mut entries);
     }
-    entries.iter_mut().for_each(|entry| add_legacy_fields(entry, version));
+    for entry in &mut entries {
+        add_legacy_fields(entry, version);
+    }
+
     Ok(Json(entries))
 }
 
 /// Returns the exclusive bounds on the creation time in nanoseconds. An image without a creation time sets no bound.
 async fn time_range(api: &Api, filters: &FilterSet) -> Result<(i64, i64)> {
-    let (mut since, mut before) = (i64::MIN, i64::MAX);
+    let mut since = i64::MIN;
+    let mut before = i64::MAX;
+
     // Unlike a prune, a list accepts several values.
     for value in filters.values("until") {
-        before = before.min(FilterSet::default().with("until", value).until()?.unwrap_or(before));
+        if let Some(until) = FilterSet::default().with("until", value).until()? {
+            before = before.min(until);
+        }
     }
+
     for key in ["since", "before"] {
         for name in filters.checked_patterns(key)? {
             let Some(created) = find(api, name).await?.created else { continue };
@@ -98,20 +109,23 @@ fn compile_globs(values: &[String]) -> Vec<(&str, Option<Glob>)> {
 
 /// Returns whether an image name, with or without its tag or digest, equals a value or matches its glob.
 fn matches_reference(name: &str, references: &[(&str, Option<Glob>)]) -> bool {
-    references.iter().any(|(value, pattern)| {
-        let matches =
-            |name: &str| name == *value || pattern.as_ref().is_some_and(|p| p.matches(name));
-        matches(name) || matches(strip_tag(name))
+    [name, strip_tag(name)].into_iter().any(|name| {
+        references.iter().any(|(value, glob)| {
+            name == *value || glob.as_ref().is_some_and(|glob| glob.matches(name))
+        })
     })
 }
 
 fn matches_filters(image: &ImageSummary, filters: &FilterSet) -> bool {
-    let matches_label = |filter: &String| match filter.split_once('=') {
+    filters.values("label").iter().all(|filter| matches_label(image, filter))
+        && filters.match_any("dangling", |value| is_true(value) == image.repo_tags.is_empty())
+}
+
+fn matches_label(image: &ImageSummary, filter: &str) -> bool {
+    match filter.split_once('=') {
         Some((key, value)) => image.labels.get(key).is_some_and(|actual| actual == value),
         None => image.labels.contains_key(filter),
-    };
-    filters.values("label").iter().all(matches_label)
-        && filters.match_any("dangling", |value| is_true(value) == image.repo_tags.is_empty())
+    }
 }
 
 /// Parses an RFC 3339 timestamp into nanoseconds since the Unix epoch.

@@ -22,10 +22,12 @@ pub async fn load(
     query: Query,
     request: Request,
 ) -> Result<Response> {
-    let options = platform::parse(&query, "platform")
-        .map(|platform| LoadOptions { ignore_tags: query.flag("untagged"), platform })?;
+    let platform = platform::parse(&query, "platform")?;
+    let options = LoadOptions { ignore_tags: query.flag("untagged"), platform };
     let is_quiet = query.get("quiet").is_empty() || query.flag("quiet");
-    let (owned_api, images) = (api.clone(), api.engine().images().clone());
+
+    let owned_api = api.clone();
+    let images = api.engine().images().clone();
     json_progress::respond(&api, |progress| async move {
         let on_progress = |received_bytes| {
             if !is_quiet {
@@ -33,12 +35,14 @@ pub async fn load(
             }
         };
         let load = async |archive| Ok::<_, Error>(images.load_stream(archive, options).await?);
+
         match upload::receive(request.into_body(), on_progress, load).await {
             Ok(loaded) => {
                 emit_events(&owned_api, &loaded).await;
-                let name =
-                    |image: &LoadedImage| image.reference.clone().unwrap_or(image.id.clone());
-                audit.set_objects("image", &loaded.iter().map(name).collect::<Vec<_>>());
+                let names = loaded
+                    .iter()
+                    .map(|image| image.reference.as_ref().unwrap_or(&image.id).clone());
+                audit.set_objects("image", &names.collect::<Vec<_>>());
                 report_loaded(&progress, loaded).await;
             }
             Err(error) => {
@@ -71,6 +75,7 @@ async fn report_loaded(progress: &ProgressWriter, loaded: Vec<LoadedImage>) {
             );
             progress.send(ProgressMessage::stream(text)).await;
         }
+
         let text = match image.reference {
             Some(name) => format!("Loaded image: {name}\n"),
             None => format!("Loaded image ID: {}\n", image.id),

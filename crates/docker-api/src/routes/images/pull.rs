@@ -26,7 +26,9 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
     if reference.familiar_name() == "scratch" {
         return Err(Error::new(StatusCode::FORBIDDEN, "'scratch' is a reserved name"));
     }
-    let (auth, owned_api) = (credentials(headers, &name)?, api.clone());
+    let auth = credentials(headers, &name)?;
+
+    let owned_api = api.clone();
     json_progress::respond(api, |progress| async move {
         let (names, subject) = if strip_tag(&name) == name {
             let tags =
@@ -36,12 +38,17 @@ pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Respo
         } else {
             (vec![name], reference.familiar())
         };
+
         let mut is_new = false;
         for name in names {
-            let (platform, auth) = (platform.clone(), auth.clone());
-            let options = PullOptions { platform, auth, ..PullOptions::default() };
+            let options = PullOptions {
+                platform: platform.clone(),
+                auth: auth.clone(),
+                ..PullOptions::default()
+            };
             is_new |= pull_one(&owned_api, &name, options, &progress).await?;
         }
+
         let outcome = if is_new { "Downloaded newer image" } else { "Image is up to date" };
         progress.send(ProgressMessage::status(format!("Status: {outcome} for {subject}"))).await;
         Ok(())
@@ -60,20 +67,30 @@ async fn pull_one(
     let previous = images.get(name).await.ok();
     let reporter = PullReporter::new(progress.clone(), ImageRef::parse(name)?);
     let auth = options.auth.clone();
-    let image = images.pull(name, options, |step| reporter.report(&step)).await;
-    let (image, reference) = (image.map_err(pull_error)?, &reporter.reference);
+
+    let image =
+        images.pull(name, options, |step| reporter.report(&step)).await.map_err(pull_error)?;
     reporter.finish();
-    let (id, repository) = (reference.familiar(), reference.familiar_name());
-    emit_event(api, "pull", &id, &repository, &image.config.labels);
+
+    let reference = &reporter.reference;
+    emit_event(
+        api,
+        "pull",
+        &reference.familiar(),
+        &reference.familiar_name(),
+        &image.config.labels,
+    );
     if let Some(digest) = pulled_digest(&image, previous.as_ref(), reference) {
         progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
     }
+
     // Only the pull has the credentials to read the signatures. The result is kept for the containers of the image.
     let options = AdmissionOptions { auth, refresh: true, ..AdmissionOptions::default() };
     let violation = images.find_violation(name, &image.id, Some(image.digest.clone()), &options);
     if let Some(violation) = violation.await? {
         progress.send(ProgressMessage::status(format!("Warning: {}", violation.message))).await;
     }
+
     Ok(previous.is_none_or(|previous| previous.id != image.id))
 }
 
@@ -99,8 +116,10 @@ fn pulled_digest<'i>(
     let existing = previous.map_or(&[][..], |previous| &previous.repo_digests);
     let mut digests: Vec<&String> = image.repo_digests.iter().collect();
     digests.sort_by_key(|name| existing.contains(name));
+
+    let repository = reference.familiar_name();
     let mut pairs = digests.into_iter().filter_map(|name| name.split_once('@'));
-    pairs.find(|(name, _)| *name == reference.familiar_name()).map(|(_, digest)| digest)
+    pairs.find(|(name, _)| *name == repository).map(|(_, digest)| digest)
 }
 
 /// Reports pull progress in Docker's format.
@@ -128,22 +147,29 @@ impl PullReporter {
             self.progress.report_status(version, &format!("Pulling from {repository}"));
             BTreeSet::new()
         });
+
         match event.step {
-            PullStep::Exists => return self.progress.report_status(id, "Already exists"),
-            // The layer was already reported as existing.
-            PullStep::Unpacking if !layers.contains(id) => return,
-            _ if layers.insert(id.to_owned()) => {
-                self.progress.report_status(id, "Pulling fs layer")
-            }
-            _ => {}
-        }
-        match event.step {
-            PullStep::Exists => {}
+            PullStep::Exists => self.progress.report_status(id, "Already exists"),
             PullStep::Downloading => {
+                self.announce_layer(layers, id);
                 self.progress.report_progress(id, "Downloading", event.current, event.total);
             }
-            PullStep::Complete => self.progress.report_status(id, "Download complete"),
-            PullStep::Unpacking => self.progress.report_status(id, "Extracting"),
+            PullStep::Complete => {
+                self.announce_layer(layers, id);
+                self.progress.report_status(id, "Download complete");
+            }
+            PullStep::Unpacking if layers.contains(id) => {
+                self.progress.report_status(id, "Extracting")
+            }
+            // The layer was already reported as existing.
+            PullStep::Unpacking => {}
+        }
+    }
+
+    /// Reports the start of a download, unless the layer is already in `layers`.
+    fn announce_layer(&self, layers: &mut BTreeSet<String>, id: &str) {
+        if layers.insert(id.to_owned()) {
+            self.progress.report_status(id, "Pulling fs layer");
         }
     }
 

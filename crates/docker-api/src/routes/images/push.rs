@@ -17,6 +17,7 @@ use crate::query::Query;
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = join_reference(name, query.get("tag"));
     let reference = ImageRef::parse(&name)?;
+
     let mut names = repository_tags(api, &reference).await?;
     if strip_tag(&name) != name {
         names.retain(|tag| *tag == reference.tagged_name());
@@ -24,8 +25,10 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
     for name in &names {
         platform::check_whole_image(api, name, query, "platform").await?;
     }
+
     let auth = credentials(headers, &name)?;
-    let (owned_api, images) = (api.clone(), api.engine().images().clone());
+    let owned_api = api.clone();
+    let images = api.engine().images().clone();
     json_progress::respond(api, |lines| async move {
         let repository = format!("{}/{}", reference.registry, reference.repository);
         let text = format!("The push refers to repository [{repository}]");
@@ -35,6 +38,7 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
             let text = format!("An image does not exist locally with the tag: {name}");
             return Err(Error::not_found(text));
         }
+
         for name in names {
             let labels = find(&owned_api, &name).await?.config.labels;
             let progress = lines.clone();
@@ -42,7 +46,9 @@ pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> 
                 .push(&name, auth.clone(), move |step| report_progress(&progress, &step))
                 .await?;
             emit_event(&owned_api, "push", &name, &reference.familiar_name(), &labels);
-            let (digest, size) = (pushed.digest, pushed.size);
+
+            let digest = pushed.digest;
+            let size = pushed.size;
             let tag = name.rsplit_once(':').map_or("", |(_, tag)| tag);
             let text = format!("{tag}: digest: {digest} size: {size}");
             lines.send(ProgressMessage::status(text)).await;

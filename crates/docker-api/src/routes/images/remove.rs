@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Json;
 use swarm_docker_types::image::{PruneReport, Removal};
 use swarm_docker_types::non_empty;
-use swarm_engine::{ContainerState, Phase};
+use swarm_engine::Phase;
 use swarm_image::{ImageError, ImageSummary, ImageUser, Removed};
 use swarm_reference::ImageRef;
 use swarm_spec::filter::{BOOL_VALUES, is_true};
@@ -22,14 +22,18 @@ use crate::route::Path;
 
 /// Maps the ID of each image in use to one of its containers, preferably a running one.
 fn used_images(api: &Api) -> HashMap<String, ImageUser> {
+    // Running containers are inserted last, so that they replace stopped ones.
     let mut containers = api.engine().list();
     containers.sort_by_key(|container| container.phase == Phase::Running);
-    let to_entries = |container: ContainerState| {
-        let (is_running, images) = (container.phase == Phase::Running, container.image_ids());
-        let user = move || ImageUser { container_id: container.id.clone(), is_running };
-        images.into_iter().map(move |image| (image, user()))
-    };
-    containers.into_iter().flat_map(to_entries).collect()
+
+    let mut users = HashMap::new();
+    for container in containers {
+        let is_running = container.phase == Phase::Running;
+        for image in container.image_ids() {
+            users.insert(image, ImageUser { container_id: container.id.clone(), is_running });
+        }
+    }
+    users
 }
 
 fn to_removal(removed: &Removed) -> Removal {
@@ -61,10 +65,12 @@ pub async fn remove(
     if name.trim().is_empty() {
         return Err(Error::invalid("image name cannot be blank"));
     }
+
     let image = find(&api, &name).await?;
     platform::check_whole_image(&api, &name, &query, "platforms").await?;
     let removed = api.engine().images().remove(&name, query.flag("force"), used_images(&api)).await;
     let removed = removed.map_err(|error| map_not_found(&name, error))?;
+
     emit_removal_events(&api, &image.id, &image.config.labels, &removed);
     Ok(Json(removed.iter().map(to_removal).collect()))
 }
@@ -79,19 +85,22 @@ pub async fn prune(
     filters.validate(&[("dangling", BOOL_VALUES)])?;
     let until = filters.until()?.unwrap_or(i64::MAX);
     let dangling_only = filters.match_any("dangling", is_true);
-    let should_prune = |image: &ImageSummary| {
-        (image.repo_tags.is_empty() || !dangling_only)
-            && created_nanos(image.created.as_deref()) <= until
-            && filters.match_prune_labels(Some(&image.labels))
-    };
-    let size_before = api.engine().images().count_and_size().await?.1;
-    let (mut removed, mut names) = (Vec::new(), Vec::new());
+
+    let (_, size_before) = api.engine().images().count_and_size().await?;
     let mut candidates = api.engine().images().list().await?;
     let used = used_images(&api);
     candidates.retain(|image| {
-        should_prune(image) && (image.repo_tags.len() > 1 || !used.contains_key(&image.id))
+        (image.repo_tags.is_empty() || !dangling_only)
+&& created_nanos(image.created.as_deref()) <= until
+&& filters.match_prune_labels(Some(&image.labels))
+// An image that is in use can only lose its spare tags.
+&& (image.repo_tags.len() > 1 || !used.contains_key(&image.id))
     });
+
     let referenced = api.system_info().references.referenced_images(&candidates).await?;
+
+    let mut removed = Vec::new();
+    let mut names = Vec::new();
     for image in candidates.iter().filter(|image| !referenced.contains(&image.id)) {
         let entries = prune_image(&api, image).await?;
         emit_removal_events(&api, &image.id, &image.labels, &entries);
@@ -100,8 +109,10 @@ pub async fn prune(
         }
         removed.extend(entries.iter().map(to_removal));
     }
+
     audit.set_objects("image", &names);
-    let reclaimed = size_before.saturating_sub(api.engine().images().count_and_size().await?.1);
+    let (_, size_after) = api.engine().images().count_and_size().await?;
+    let reclaimed = size_before.saturating_sub(size_after);
     api.events().emit(Event::for_prune("image", reclaimed));
     Ok(Json(PruneReport { images_deleted: non_empty(removed), space_reclaimed: reclaimed }))
 }
@@ -111,10 +122,9 @@ async fn prune_image(api: &Api, image: &ImageSummary) -> Result<Vec<Removed>> {
     let containers = api.engine().list();
     let users = containers.iter().filter(|container| container.image_id == image.id);
     let used_names: Vec<&str> = users.map(|container| container.spec().image.as_str()).collect();
-    let (names, force) = match used_names.is_empty() {
-        true => (vec![&image.digest], true),
-        false => (spare_tags(&image.repo_tags, &used_names), false),
-    };
+    let force = used_names.is_empty();
+    let names = if force { vec![&image.digest] } else { spare_tags(&image.repo_tags, &used_names) };
+
     let mut removed = Vec::new();
     for name in names {
         match api.engine().images().remove(name, force, used_images(api)).await {

@@ -46,12 +46,17 @@ pub async fn save(api: &Api, names: &[&str], query: &Query) -> Result<Response> 
     if names.is_empty() {
         return Err(Error::invalid("at least one image name is required in names"));
     }
-    let (names, mut labels_by_id) = (expand_repositories(api, names).await?, BTreeMap::new());
+
+    let names = expand_repositories(api, names).await?;
+    let mut labels_by_id = BTreeMap::new();
     for name in &names {
         let image = platform::find(api, name, platform.as_ref()).await?;
         labels_by_id.insert(image.id, image.config.labels);
     }
-    labels_by_id.iter().for_each(|(id, labels)| emit_event(api, "save", id, id, labels));
+    for (id, labels) in &labels_by_id {
+        emit_event(api, "save", id, id, labels);
+    }
+
     let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let images = api.engine().images().clone();
     tokio::spawn(async move {
@@ -66,6 +71,7 @@ pub async fn save(api: &Api, names: &[&str], query: &Query) -> Result<Response> 
         // Fails if the client has disconnected.
         let _ = sender.send(final_chunk).await;
     });
+
     let chunks = stream::unfold(chunks, |mut chunks| async move {
         chunks.recv().await.map(|chunk| (chunk, chunks))
     });
@@ -83,8 +89,9 @@ impl Write for ChunkWriter {
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= CHUNK_SIZE {
             let chunk = self.buffer.split().freeze();
-            let broken_pipe = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-            self.sender.blocking_send(Ok(chunk)).map_err(broken_pipe)?;
+            self.sender
+                .blocking_send(Ok(chunk))
+                .map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         }
         Ok(bytes.len())
     }

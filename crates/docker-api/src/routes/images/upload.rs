@@ -20,6 +20,8 @@ pub async fn receive<F: Future>(
     on_progress: impl Fn(u64),
     consumer: impl FnOnce(ArchiveReader) -> F,
 ) -> F::Output {
+    // `None` marks the end of a complete body. If the client disconnects during the upload, the
+    // channel closes without it, and the consumer gets an error instead of a truncated archive.
     let (sender, chunks) = mpsc::channel(QUEUE_SIZE);
     let chunks = stream::unfold(Some(chunks), |chunks| async move {
         let mut chunks: mpsc::Receiver<Option<Bytes>> = chunks?;
@@ -29,8 +31,10 @@ pub async fn receive<F: Future>(
             None => Some((Err(io::Error::other("incomplete upload from client")), None)),
         }
     });
+
     let forward_body = async move {
-        let (mut body, mut received_bytes) = (body.into_data_stream(), 0);
+        let mut body = body.into_data_stream();
+        let mut received_bytes = 0;
         while let Some(chunk) = body.next().await {
             let Ok(chunk) = chunk else { return };
             received_bytes += chunk.len() as u64;
@@ -40,6 +44,7 @@ pub async fn receive<F: Future>(
         }
         let _ = sender.send(None).await;
     };
+
     let (result, ()) = tokio::join!(consumer(StreamReader::new(Box::pin(chunks))), forward_body);
     result
 }

@@ -27,11 +27,13 @@ pub async fn add_shared_sizes(api: &Api, entries: &mut [ImageSummary]) -> Result
             images.insert(summary.id, image);
         }
     }
+
     let layers = count_layers(images.values().map(|image| image.layers.as_slice()));
     for entry in entries {
         let size = images.get(&entry.id).map_or(0, |image| shared_size(&image.layers, &layers));
         entry.shared_size = size.cast_signed();
     }
+
     // Clients subtract image sizes from the total, so it must also include the configs.
     let metadata = images
         .values()
@@ -51,8 +53,9 @@ fn count_layers<'a>(
 ) -> HashMap<&'a str, LayerUsage> {
     let mut layers: HashMap<&str, LayerUsage> = HashMap::new();
     for layer in images.flatten() {
-        let new_usage = || LayerUsage { size: layer.size, ref_count: 0 };
-        layers.entry(&layer.chain_id).or_insert_with(new_usage).ref_count += 1;
+        let usage =
+            layers.entry(&layer.chain_id).or_insert(LayerUsage { size: layer.size, ref_count: 0 });
+        usage.ref_count += 1;
     }
     layers
 }

@@ -39,6 +39,7 @@ pub async fn connect(
     let container = body.string("Container")?;
     audit.set_object(audit_object(api, &container, reference, &network));
     let mut config = body.object("EndpointConfig")?;
+
     if let Some(container_id) = standalone_container_id(api, &container)? {
         api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
@@ -48,23 +49,29 @@ pub async fn connect(
         emit_event(api, "connect", &id_and_name, &container_id);
         return Ok(());
     }
+
     let network = network?;
     if network.scope() == "local" {
+        // Only containers on this node can join a local network.
         find(api, &container)?;
     }
     let task = resolve_task_reference(api, &container)?;
     let aliases = config.strings("Aliases")?;
     // Tasks need none of these options: the managers allocate their addresses, and they can already resolve all services
     // on their networks by name.
-    let unsupported = ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"];
-    unsupported.iter().try_for_each(|key| config.reject_if_set(key))?;
+    for key in ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"] {
+        config.reject_if_set(key)?;
+    }
+
     let request = ConnectTaskRequest { network: network.id.clone(), task, aliases };
     audit.delegate_to_grpc();
     let response = call!(api, connect_task, request)?;
-    let id = response.network_id;
-    let is_connected =
-        |task: &Task| task.status.as_ref().is_some_and(|s| s.connected_networks.contains(&id));
-    wait_for_task(api, response.task.unwrap_or_default(), is_connected).await
+
+    let network_id = response.network_id;
+    wait_for_task(api, response.task.unwrap_or_default(), |task| {
+        task.status.as_ref().is_some_and(|status| status.connected_networks.contains(&network_id))
+    })
+    .await
 }
 
 /// Handles `/networks/{id}/disconnect`.
@@ -77,6 +84,7 @@ pub async fn disconnect(
 ) -> Result<()> {
     let container = body.string("Container")?;
     audit.set_object(audit_object(api, &container, reference, &network));
+
     if let Some(container_id) = standalone_container_id(api, &container)? {
         api.deny_operator("managing a standalone container")?;
         let id_and_name = network_id_and_name(reference, &network);
@@ -85,22 +93,30 @@ pub async fn disconnect(
         emit_event(api, "disconnect", &id_and_name, &container_id);
         return Ok(());
     }
+
     let network = network?;
     let request = DisconnectTaskRequest {
         network: network.id.clone(),
         task: resolve_task_reference(api, &container)?,
     };
+
     audit.delegate_to_grpc();
     let response = call!(api, disconnect_task, request)?;
-    let is_connected =
-        |task: &Task| task.networks.iter().any(|a| a.network_id == response.network_id);
-    let is_disconnected = |task: &Task| task.is_terminal() || !is_connected(task);
-    wait_for_task(api, response.task.unwrap_or_default(), is_disconnected).await
+
+    let network_id = response.network_id;
+    wait_for_task(api, response.task.unwrap_or_default(), |task| {
+        task.is_terminal()
+            || task.networks.iter().all(|attachment| attachment.network_id != network_id)
+    })
+    .await
 }
 
 /// Returns the object of the audit event: the container and the network.
 fn audit_object(api: &Api, container: &str, reference: &str, network: &Result<Network>) -> String {
-    let container = find(api, container).map_or_else(|_| container.to_owned(), |state| state.name);
+    let container = match find(api, container) {
+        Ok(state) => state.name,
+        Err(_) => container.to_owned(),
+    };
     let [_, network] = network_id_and_name(reference, network);
     format!("container {container}, network {network}")
 }
@@ -146,10 +162,11 @@ fn resolve_network(reference: &str, network: Result<Network>) -> Result<String> 
 /// another node.
 fn resolve_task_reference(api: &Api, container: &str) -> Result<String> {
     let container = container.strip_prefix('/').unwrap_or(container);
-    let matches = |state: &swarm_engine::ContainerState| {
-        state.name == container || state.id.starts_with(container)
-    };
-    let local_container = api.engine().list().into_iter().find(matches);
+    let local_container = api
+        .engine()
+        .list()
+        .into_iter()
+        .find(|state| state.name == container || state.id.starts_with(container));
     let task = local_container.and_then(|state| state.task_labels()?.get(TASK_LABEL).cloned());
     Ok(task.unwrap_or_else(|| container.to_owned()))
 }
@@ -163,6 +180,7 @@ async fn wait_for_task(api: &Api, task: Task, condition: impl Fn(&Task) -> bool)
         if condition(&current) {
             return Ok(());
         }
+
         let reason = current.status.as_ref().map_or("", |status| &status.message);
         if current.is_terminal() {
             let message = format!("task {} has terminated: {reason}", current.slot_name());

@@ -29,6 +29,7 @@ pub async fn inspect(
     if scope == "swarm" && is_predefined_network(&reference) {
         return Ok(Json(predefined::swarm_scoped(&reference)));
     }
+
     let network = local::with_instance(&api, find(&api, &reference, scope).await?);
     let mut details = match network.scope() {
         "local" => NetworkInspect::from(&network),
@@ -53,11 +54,13 @@ async fn inspect_swarm_scoped(
         }
         Err(error) => return Err(error.into()),
     };
+
     let details = if verbose {
         inspect_verbose(api, network, &nodes).await?
     } else {
         NetworkInspect { peers: Some(peers(network, &nodes)), ..network.into() }
     };
+
     let info = api.client().node().info(InfoRequest {}).await?.into_inner();
     let request = ListTasksRequest { node_ids: vec![info.node_id], ..ListTasksRequest::default() };
     let tasks = call!(api, list_tasks, request)?.tasks;

@@ -54,9 +54,12 @@ pub async fn remove(api: &Api, network: &Network) -> crate::error::Result<()> {
 /// Adds this node's subnets and options to a swarm-scoped network that is configured per node, if tasks use it here.
 pub fn with_instance(api: &Api, network: Network) -> Network {
     let Some(instance) = api.containers().sandboxes().instance(&network.id) else { return network };
-    let (mut local, own) = (to_api_network(&instance), network.spec.unwrap_or_default());
+
+    let mut local = to_api_network(&instance);
+    let cluster_spec = network.spec.unwrap_or_default();
     if let Some(spec) = &mut local.spec {
-        (spec.annotations, spec.attachable) = (own.annotations, own.attachable);
+        spec.annotations = cluster_spec.annotations;
+        spec.attachable = cluster_spec.attachable;
     }
     Network { id: network.id, meta: network.meta, ..local }
 }
@@ -118,6 +121,7 @@ pub fn to_spec(options: &NetworkOptions, driver: &str) -> NetworkSpec {
         gateway: text(options.gateway6),
         ..IpamConfig::default()
     });
+
     NetworkSpec {
         annotations: Some(Annotations { name: options.name.clone(), labels: request.labels }),
         driver: driver.to_owned(),
@@ -139,23 +143,36 @@ fn text(value: Option<impl ToString>) -> String {
 /// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
 pub fn standalone_containers(api: &Api, network: &Network) -> BTreeMap<String, NetworkEndpoint> {
     let mut members = BTreeMap::new();
-    let has_own_mac = api.containers().network(&network.id).ok().is_none_or(|n| n.has_own_macs());
+    let has_own_mac =
+        api.containers().network(&network.id).ok().is_none_or(|local| local.has_own_macs());
+
     for (container, endpoint) in api.network_members(&network.id) {
-        let Some(address) = endpoint.address.filter(|_| api.can_see(&container)) else { continue };
-        let mac = endpoint.mac.map(|mac| mac.map(|byte| format!("{byte:02x}")).join(":"));
+        let Some(address) = endpoint.address else { continue };
+        if !api.can_see(&container) {
+            continue;
+        }
+
+        let mac_address = match endpoint.mac {
+            Some(mac) => mac.map(|byte| format!("{byte:02x}")).join(":"),
+            None if has_own_mac => mac_from_ip(address),
+            None => String::new(),
+        };
         let member = NetworkEndpoint {
-            mac_address: mac
-                .or_else(|| has_own_mac.then(|| mac_from_ip(address)))
-                .unwrap_or_default(),
+            mac_address,
             ..NetworkEndpoint::new(network, container.name, &container.id, &address.to_string())
         };
         members.insert(container.id, member);
     }
+
+    // Containers on the `host` and `none` networks have no endpoints.
     for container in api.visible_containers() {
         if container.phase == Phase::Running && mode_network(&container) == Some(network.name()) {
-            let (name, endpoint_id) = (container.name, container.id.clone());
-            members
-                .insert(container.id, NetworkEndpoint { name, endpoint_id, ..Default::default() });
+            let member = NetworkEndpoint {
+                name: container.name,
+                endpoint_id: container.id.clone(),
+                ..Default::default()
+            };
+            members.insert(container.id, member);
         }
     }
     members

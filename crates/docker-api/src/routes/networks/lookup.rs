@@ -36,20 +36,28 @@ pub async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
     let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
-    let targets = services.iter().flat_map(|s| s.networks()).map(|network| network.target.clone());
-    let tasks = tasks.into_iter().filter(|task| !task.is_terminal());
-    let containers = nodes.into_iter().flat_map(|n| n.container_attachments).map(|a| a.network_id);
-    Ok(targets
-        .chain(tasks.flat_map(|t| t.networks).map(|a| a.network_id))
-        .chain(containers)
-        .collect())
+
+    let mut ids = HashSet::new();
+    for network in services.iter().flat_map(|service| service.networks()) {
+        ids.insert(network.target.clone());
+    }
+    for task in tasks.into_iter().filter(|task| !task.is_terminal()) {
+        ids.extend(task.networks.into_iter().map(|attachment| attachment.network_id));
+    }
+    for node in nodes {
+        ids.extend(node.container_attachments.into_iter().map(|attachment| attachment.network_id));
+    }
+    Ok(ids)
 }
 
 /// Looks up a network. In order of precedence, `reference` is the name or ID of a local network, a reference to a
 /// swarm-scoped network, or an ID prefix of a local network. A name such as `db` is also a valid ID prefix.
 pub async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
-    let local = local::find(api, reference).filter(|_| matches!(scope, "" | "local"));
-    let is_exact = local.as_ref().is_some_and(|n| n.name() == reference || n.id == reference);
+    let local = if matches!(scope, "" | "local") { local::find(api, reference) } else { None };
+    let is_exact = local
+        .as_ref()
+        .is_some_and(|network| network.name() == reference || network.id == reference);
+
     let found = if is_exact || !matches!(scope, "" | "swarm") {
         local
     } else {
@@ -67,8 +75,10 @@ async fn find_swarm_scoped(api: &Api, reference: &str) -> Result<Option<Network>
         Ok(response) => Ok(response.network),
         Err(CallError::NotManager(_)) => {
             let assigned = (api.system_info().assignments)().networks.into_iter();
-            let matches = |n: &Network| n.name() == reference || n.id.starts_with(reference);
-            Ok(assigned.filter(matches).max_by_key(|n| n.name() == reference))
+            let candidates = assigned
+                .filter(|network| network.name() == reference || network.id.starts_with(reference));
+            // A name takes precedence over an ID prefix.
+            Ok(candidates.max_by_key(|network| network.name() == reference))
         }
         Err(CallError::Rejected(status)) if status.code() == Code::NotFound => Ok(None),
         Err(error) => Err(error.into()),

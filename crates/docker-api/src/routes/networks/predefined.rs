@@ -13,9 +13,13 @@ pub fn all() -> Vec<Network> {
 
 /// Looks up a predefined network by name or ID prefix.
 pub fn find(reference: &str) -> Option<Network> {
-    let by_name = is_predefined_network(reference).then(|| new_network(reference));
-    let has_prefix = |network: &Network| !reference.is_empty() && network.id.starts_with(reference);
-    by_name.or_else(|| all().into_iter().find(has_prefix))
+    if is_predefined_network(reference) {
+        return Some(new_network(reference));
+    }
+    if reference.is_empty() {
+        return None;
+    }
+    all().into_iter().find(|network| network.id.starts_with(reference))
 }
 
 /// Returns the swarm-scoped representation, which services refer to.

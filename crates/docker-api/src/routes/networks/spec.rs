@@ -6,7 +6,7 @@ use std::str::FromStr;
 use axum::http::StatusCode;
 use ipnet::{Ipv4Net, Ipv6Net};
 use swarm_api::{Annotations, IpamConfig, NetworkSpec};
-use swarm_docker_types::network::{self, Ipam, NetworkCreate};
+use swarm_docker_types::network::{Ipam, NetworkCreate};
 use swarm_sandbox::network::{ExtraSubnet, NetworkOptions as LocalConfig, NetworkRequest};
 
 use crate::error::{Error, Result};
@@ -33,6 +33,7 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
             (true, true) => Error::unsupported("EnableIPv4: false"),
         });
     }
+
     let mut spec = NetworkSpec {
         annotations: Some(Annotations { name: request.name, labels: request.labels }),
         driver,
@@ -45,6 +46,7 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
         ipam: parse_ipam(request.ipam)?,
         config_from: request.config_from.network,
     };
+
     if request.config_only {
         if !spec.config_from.is_empty() {
             return Err(forbidden(
@@ -59,6 +61,7 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
         }
         return local_config(spec).map(ScopedSpec::ConfigOnly);
     }
+
     if !spec.config_from.is_empty() {
         reject_own_config(&spec)?;
         if is_local || !spec.is_configured_per_node() {
@@ -71,6 +74,7 @@ pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<Scop
             spec.config_from = annotations.name;
         }
     }
+
     if is_local { local_config(spec).map(ScopedSpec::Local) } else { Ok(ScopedSpec::Swarm(spec)) }
 }
 
@@ -127,6 +131,7 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
     if spec.ingress {
         return Err(forbidden("Ingress network can only be global in scope"));
     }
+
     let annotations = spec.annotations.unwrap_or_default();
     let mut local = LocalConfig {
         name: annotations.name,
@@ -143,6 +148,7 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
         },
         ..LocalConfig::default()
     };
+
     for config in spec.ipam {
         if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
             if local.subnet6.replace(subnet).is_some() {
@@ -151,10 +157,12 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
             local.gateway6 = parse_address(&config.gateway, "gateway")?;
             continue;
         }
+
         if local.subnet.is_some() {
             local.extra_subnets.push(extra_subnet(&config)?);
             continue;
         }
+
         local.subnet = parse_subnet(&config.subnet)?;
         local.gateway = parse_address(&config.gateway, "gateway")?;
         local.range = parse_address(&config.ip_range, "ip range")?;
@@ -163,20 +171,25 @@ fn local_config(spec: NetworkSpec) -> Result<LocalConfig> {
         }
         local.request.reserved = config.reserved;
     }
+
     Ok(local)
 }
 
 fn extra_subnet(config: &IpamConfig) -> Result<ExtraSubnet> {
-    let missing = || Error::invalid("every ip-range or gateway must have a corresponding subnet");
+    let Some(subnet) = parse_subnet(&config.subnet)? else {
+        return Err(Error::invalid("every ip-range or gateway must have a corresponding subnet"));
+    };
     let mut extra = ExtraSubnet {
-        subnet: parse_subnet(&config.subnet)?.ok_or_else(missing)?,
+        subnet,
         gateway: parse_address(&config.gateway, "gateway")?,
         range: parse_address(&config.ip_range, "ip range")?,
         reserved: Default::default(),
     };
+
     for (name, text) in &config.reserved {
-        let address = parse_address::<Ipv4Addr>(text, "auxiliary address")?;
-        extra.reserved.extend(address.map(|address| (name.clone(), address)));
+        if let Some(address) = parse_address::<Ipv4Addr>(text, "auxiliary address")? {
+            extra.reserved.insert(name.clone(), address);
+        }
     }
     Ok(extra)
 }
@@ -196,21 +209,21 @@ fn parse_address<T: FromStr>(text: &str, field: &str) -> Result<Option<T>> {
     if text.is_empty() {
         return Ok(None);
     }
-    let invalid = |_| Error::invalid(format!("invalid {field} {text}"));
-    text.parse().map(Some).map_err(invalid)
+    text.parse().map(Some).map_err(|_| Error::invalid(format!("invalid {field} {text}")))
 }
 
 fn parse_ipam(ipam: Ipam) -> Result<Vec<IpamConfig>> {
     if !matches!(ipam.driver.as_str(), "" | "default") {
         return Err(Error::unsupported(&format!("IPAM.Driver {}", ipam.driver)));
     }
-    let convert = |config: network::IpamConfig| IpamConfig {
+
+    let configs = ipam.config.into_iter().flatten().map(|config| IpamConfig {
         subnet: config.subnet,
         ip_range: config.ip_range,
         gateway: config.gateway,
         reserved: config.auxiliary_addresses,
-    };
-    Ok(ipam.config.into_iter().flatten().map(convert).collect())
+    });
+    Ok(configs.collect())
 }
 
 #[cfg(test)]

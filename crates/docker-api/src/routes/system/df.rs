@@ -20,11 +20,13 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>>
         let allowed = TYPES.join(", ");
         return Err(Error::invalid(format!("invalid type '{unknown}': expected one of {allowed}")));
     }
+
     let is_requested = |kind: &str| requested.is_empty() || requested.contains(&kind);
     let mut usage = DiskUsage::default();
     if is_requested("image") {
         let (layers_size, images) = image_usage(&api).await?;
-        (usage.layers_size, usage.images) = (layers_size, Some(images));
+        usage.layers_size = layers_size;
+        usage.images = Some(images);
     }
     if is_requested("container") {
         usage.containers = Some(containers::list_with_sizes(&api).await);
@@ -35,6 +37,7 @@ pub async fn df(State(api): State<Api>, query: Query) -> Result<Json<DiskUsage>>
     if is_requested("build-cache") {
         usage.build_cache = Some(build::cache_usage(&api).await?);
     }
+
     Ok(Json(usage))
 }
 
@@ -47,7 +50,8 @@ async fn image_usage(api: &Api) -> Result<(u64, Vec<ImageSummary>)> {
 }
 
 async fn volume_usage(api: &Api) -> Result<Vec<Volume>> {
-    let (store, mut volumes) = (api.engine().volumes(), volumes::list_local_volumes(api).await?);
+    let store = api.engine().volumes();
+    let mut volumes = volumes::list_local_volumes(api).await?;
     for volume in &mut volumes {
         let size = store.size(&volume.name).await.ok().and_then(|size| size.try_into().ok());
         let ref_count = store.containers_using(&volume.name).len();

@@ -37,15 +37,20 @@ pub async fn info(
     Extension(version): Extension<Version>,
 ) -> Result<Json<Info>> {
     api.engine().plugins().refresh().await;
+
     let containers = api.engine().list();
-    let active = || containers.iter().filter(|container| container.phase == Phase::Running);
+    let active: Vec<_> =
+        containers.iter().filter(|container| container.phase == Phase::Running).collect();
+    let paused_count = active.iter().filter(|container| container.is_paused).count();
+
     let images = api.engine().images().list().await;
     let images =
-        images.map_err(|e| Error::new(StatusCode::INTERNAL_SERVER_ERROR, e.to_string()))?;
+        images.map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let legacy_flag = (version < Version::new(1, 50)).then_some(false);
     let cdi_dirs = api.engine().runtime_config().cdi_spec_dirs.clone();
     let registries = api.engine().images().registries();
     let insecure: Vec<String> = registries.insecure.iter().map(ToString::to_string).collect();
+
     Ok(Json(Info {
         registry_config: registry_config(&insecure, &registries.mirrors),
         cdi_spec_dirs: cdi_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
@@ -53,9 +58,9 @@ pub async fn info(
         bridge_nf_iptables: legacy_flag,
         bridge_nf_ip6tables: legacy_flag,
         containers: containers.len(),
-        containers_running: active().filter(|container| !container.is_paused).count(),
-        containers_paused: active().filter(|container| container.is_paused).count(),
-        containers_stopped: containers.len() - active().count(),
+        containers_running: active.len() - paused_count,
+        containers_paused: paused_count,
+        containers_stopped: containers.len() - active.len(),
         images: images.len(),
         event_listeners: api.events().subscriber_count(),
         async_tasks: tokio::runtime::Handle::current().metrics().num_alive_tasks(),
@@ -66,8 +71,11 @@ pub async fn info(
 
 async fn cdi_devices(spec_dirs: Vec<PathBuf>) -> Vec<DeviceInfo> {
     let names = tokio::task::spawn_blocking(move || cdi::device_names(&spec_dirs)).await;
-    let device = |id| DeviceInfo { source: "cdi".into(), id };
-    names.unwrap_or_default().into_iter().map(device).collect()
+    names
+        .unwrap_or_default()
+        .into_iter()
+        .map(|id| DeviceInfo { source: "cdi".into(), id })
+        .collect()
 }
 
 /// Returns host information that is independent of the workload.
@@ -77,6 +85,7 @@ fn host_info(system: &SystemInfo, cgroups: &cgroup::driver::Layout) -> Info {
     let [operating_system, os_version] = system.distribution.clone();
     let is_cgroup_v2 = cgroup::is_unified();
     let proxies = swarm_http_client::ProxySettings::from_env().masked();
+
     Info {
         http_proxy: proxies.http,
         https_proxy: proxies.https,
@@ -137,46 +146,67 @@ fn engine_labels(description: &NodeDescription) -> Vec<String> {
 
 /// Returns sorted plugin names, grouped by type.
 fn plugins(description: &NodeDescription) -> Plugins {
-    let names_for = |kind: &str| {
-        let plugins = description.engine.iter().flat_map(|engine| &engine.plugins);
-        let mut names: Vec<String> = plugins
-            .filter(|plugin| plugin.kind == kind)
-            // Docker's driver for the `none` network is named `null`.
-            .map(|plugin| if plugin.name == "none" { "null".into() } else { plugin.name.clone() })
-            .collect();
-        names.sort_unstable();
-        names
-    };
-    let [volume, network, log] = ["Volume", "Network", "Log"].map(names_for);
-    Plugins { volume, network, authorization: None, log }
+    Plugins {
+        volume: plugin_names(description, "Volume"),
+        network: plugin_names(description, "Network"),
+        authorization: None,
+        log: plugin_names(description, "Log"),
+    }
+}
+
+fn plugin_names(description: &NodeDescription, kind: &str) -> Vec<String> {
+    let plugins = description.engine.iter().flat_map(|engine| &engine.plugins);
+    let mut names: Vec<String> = plugins
+        .filter(|plugin| plugin.kind == kind)
+        // Docker's driver for the `none` network is named `null`.
+        .map(|plugin| if plugin.name == "none" { "null".into() } else { plugin.name.clone() })
+        .collect();
+    names.sort_unstable();
+    names
 }
 
 /// Builds `RegistryConfig` from the insecure registry names and CIDRs, and the mirrors.
 fn registry_config(insecure: &[String], mirrors: &[swarm_image::Mirror]) -> RegistryConfig {
-    let mirror_urls = |registry: &str| -> Vec<String> {
-        let mirrors = mirrors.iter().filter(|mirror| mirror.registry == registry);
-        mirrors.map(swarm_image::Mirror::url).collect()
+    let mut config = RegistryConfig {
+        index_configs: [("docker.io".to_owned(), index_config("docker.io", true, mirrors))].into(),
+        insecure_registry_cidrs: Vec::new(),
+        mirrors: mirror_urls("docker.io", mirrors),
     };
-    let (cidrs, names): (Vec<String>, Vec<String>) =
-        insecure.iter().cloned().partition(|registry| registry.contains('/'));
-    let entry = |name: String, secure: bool| {
-        let official = name == "docker.io";
-        (name.clone(), IndexConfig { mirrors: mirror_urls(&name), name, secure, official })
-    };
-    let insecure = names.into_iter().map(|name| entry(name, false));
-    let index_configs = [entry("docker.io".into(), true)].into_iter().chain(insecure).collect();
-    RegistryConfig {
-        index_configs,
-        insecure_registry_cidrs: cidrs,
-        mirrors: mirror_urls("docker.io"),
+
+    for registry in insecure {
+        if registry.contains('/') {
+            config.insecure_registry_cidrs.push(registry.clone());
+        } else {
+            config.index_configs.insert(registry.clone(), index_config(registry, false, mirrors));
+        }
     }
+    config
+}
+
+fn index_config(name: &str, secure: bool, mirrors: &[swarm_image::Mirror]) -> IndexConfig {
+    IndexConfig {
+        name: name.to_owned(),
+        mirrors: mirror_urls(name, mirrors),
+        secure,
+        official: name == "docker.io",
+    }
+}
+
+fn mirror_urls(registry: &str, mirrors: &[swarm_image::Mirror]) -> Vec<String> {
+    mirrors
+        .iter()
+        .filter(|mirror| mirror.registry == registry)
+        .map(swarm_image::Mirror::url)
+        .collect()
 }
 
 /// Returns the node's membership and, on managers, cluster information.
 async fn swarm_info(api: &Api) -> SwarmInfo {
     let membership = fetch_membership(api).await;
-    let managers = membership.remote_managers.iter();
-    let managers = managers.map(|m| Peer { node_id: m.node_id.clone(), addr: m.addr.clone() });
+    let managers = membership
+        .remote_managers
+        .iter()
+        .map(|manager| Peer { node_id: manager.node_id.clone(), addr: manager.addr.clone() });
     let mut info = SwarmInfo {
         node_id: membership.node_id.clone(),
         node_addr: strip_port(&membership.addr).to_owned(),
@@ -185,6 +215,7 @@ async fn swarm_info(api: &Api) -> SwarmInfo {
         remote_managers: non_empty::<Vec<_>>(managers.collect()),
         ..SwarmInfo::default()
     };
+
     if !is_manager(&membership) {
         return SwarmInfo { error: with_docker_commands(&membership.error), ..info };
     }
@@ -206,7 +237,9 @@ async fn add_cluster_info(api: &Api, info: &mut SwarmInfo) -> Result<()> {
     let nodes = call!(api, list_nodes, ListNodesRequest::default())?.nodes;
     let managers = nodes.iter().filter(|node| node.role() == NodeRole::Manager).count();
     let cluster = call!(api, get_cluster, GetClusterRequest {})?.cluster.unwrap_or_default();
-    (info.nodes, info.managers) = (Some(nodes.len()), Some(managers));
+
+    info.nodes = Some(nodes.len());
+    info.managers = Some(managers);
     info.cluster = Some(swarm_docker_types::cluster::info(&cluster));
     Ok(())
 }

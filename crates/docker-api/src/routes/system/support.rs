@@ -20,5 +20,7 @@ pub async fn cluster(State(api): State<Api>) -> Result<Json<Report>> {
 
 async fn collect(api: &Api, section: Section) -> Result<Json<Report>> {
     let report = (api.system_info().collect_support)(section).await;
-    report.map(Json).map_err(|reason| Error::new(StatusCode::INTERNAL_SERVER_ERROR, reason))
+    report
+        .map(Json)
+        .map_err(|error| Error::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }

@@ -40,29 +40,35 @@ impl Session {
         sources: Sources,
         hangup: impl Future<Output = ()>,
     ) {
-        let ((mut reader, mut writer), mut hangup) = (split(client), pin!(hangup));
+        let (mut reader, mut writer) = split(client);
+        let mut hangup = pin!(hangup);
         let Sources { mut logs, attachment } = sources;
+
         while let Some(frame) = logs.next().await {
             if writer.write_all(&frame).await.is_err() {
                 return;
             }
         }
+
         let Some(attachment) = attachment else {
             let _ = writer.shutdown().await;
             // Closing a socket that has unread input resets the connection, which can discard the log.
             let _ = timeout(LINGER_TIMEOUT, copy(&mut reader, &mut sink())).await;
             return;
         };
+
         // A running container receives the input even if the client has already disconnected.
         let streams = tokio::select! {
             streams = attachment.wait_for_start() => streams,
             () = &mut hangup, if self.container.phase != Phase::Running => return,
         };
+
         if let Some((output, input)) = streams {
             let client_input = async {
                 if self.forward_input(reader, input).await == InputEnd::DetachKeys {
                     return self.api.emit_container_event(&self.container, "detach", &[]);
                 }
+                // A client that has only closed its input still receives the output.
                 hangup.await;
             };
             tokio::select! {
@@ -70,6 +76,7 @@ impl Session {
                 () = client_input => {}
             }
         }
+
         let _ = writer.shutdown().await;
     }
 
@@ -89,10 +96,14 @@ impl Session {
     ) -> InputEnd {
         let AttachOptions { stdin, mut detach_keys, .. } = self.options.clone();
         let mut buffer = vec![0; STDIN_BUFFER_SIZE];
+
         while let Ok(count @ 1..) = reader.read(&mut buffer).await {
+            if !stdin {
+                continue;
+            }
+
             let data = &buffer[..count];
             match &mut detach_keys {
-                _ if !stdin => {}
                 None => input.write(data).await,
                 Some(keys) => match keys.filter(data) {
                     Some(filtered) => input.write(&filtered).await,
@@ -100,6 +111,7 @@ impl Session {
                 },
             }
         }
+
         input.close();
         if stdin && ContainerSettings::from_container(&self.container).stdin_once {
             // Fails if the container has already exited.

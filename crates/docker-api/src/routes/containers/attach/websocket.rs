@@ -45,12 +45,18 @@ pub async fn attach(
         let message = "cross-origin WebSocket requests are not allowed";
         return Err(Error::new(StatusCode::FORBIDDEN, message));
     }
+
     let mut options = AttachOptions::parse(&query, &container, LogFormat::new(true, version))?;
     if version < Version::new(1, 42) {
-        (options.stdin, options.stdout, options.stderr) = (container.spec().stdin, true, true);
+        options.stdin = container.spec().stdin;
+        options.stdout = true;
+        options.stderr = true;
     }
+
     let sources = open_sources(&api, &container, &query, &options).await?;
-    let (session, account) = (Session { api, container, options }, swarm_budget::current());
+
+    let session = Session { api, container, options };
+    let account = swarm_budget::current();
     let upgrade = upgrade.max_message_size(MAX_MESSAGE_SIZE).max_frame_size(MAX_MESSAGE_SIZE);
     Ok(upgrade.read_buffer_size(BUFFER_SIZE).on_upgrade(|socket| async move {
         match account {
@@ -70,8 +76,10 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 /// Runs the session, and converts between its byte streams and WebSocket messages.
 async fn relay(socket: WebSocket, session: Session, sources: Sources) {
     let (session_end, relay_end) = duplex(BUFFER_SIZE);
-    let ((reader, mut writer), (mut sender, mut receiver)) = (split(relay_end), socket.split());
+    let (reader, mut writer) = split(relay_end);
+    let (mut sender, mut receiver) = socket.split();
     let closed = CancellationToken::new();
+
     let receive = async {
         while let Some(Ok(message)) = receiver.next().await {
             if matches!(message, Message::Binary(_) | Message::Text(_)) {
@@ -82,6 +90,7 @@ async fn relay(socket: WebSocket, session: Session, sources: Sources) {
         let _ = writer.shutdown().await;
         closed.cancel();
     };
+
     let send = async {
         let mut chunks = ReaderStream::with_capacity(reader, BUFFER_SIZE);
         while let Some(Ok(chunk)) = chunks.next().await {
@@ -91,10 +100,12 @@ async fn relay(socket: WebSocket, session: Session, sources: Sources) {
         }
         let _ = sender.close().await;
     };
+
     let serve = async {
         tokio::join!(session.run(session_end, sources, closed.cancelled()), receive);
         pending::<()>().await;
     };
+
     // Sending ends once the remaining output of the session has been delivered.
     tokio::select! {
         () = send => {}
