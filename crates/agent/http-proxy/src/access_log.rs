@@ -68,8 +68,13 @@ impl AccessLog {
 
     /// Starts the record of a request. Call it before the middleware changes the request.
     pub fn start<B>(&self, request: &Request<B>, client: ClientInfo) -> Box<Entry> {
-        let header = |name| request.headers().get(name).map(HeaderValue::as_bytes);
-        let host = header(HOST).or_else(|| request.uri().host().map(str::as_bytes));
+        let headers = request.headers();
+        let host = headers
+            .get(HOST)
+            .map(HeaderValue::as_bytes)
+            .or_else(|| request.uri().host().map(str::as_bytes));
+        let user_agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes);
+
         let record = Record {
             time: format!("{:.3}", jiff::Timestamp::now()),
             client: client.address,
@@ -78,7 +83,7 @@ impl AccessLog {
             method: field(request.method().as_str().as_bytes()),
             host: field(host.unwrap_or_default()),
             path: field(request.uri().path().as_bytes()),
-            user_agent: field(header(USER_AGENT).unwrap_or_default()),
+            user_agent: field(user_agent.unwrap_or_default()),
             service: String::new(),
             status: CLIENT_CLOSED_REQUEST,
             bytes: 0,
@@ -109,8 +114,11 @@ impl Drop for Entry {
             queue.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         };
+
         self.record.duration_ms = self.start.elapsed().as_micros() as f64 / 1000.0;
-        self.record.dropped = Some(queue.dropped.swap(0, Ordering::Relaxed)).filter(|n| *n > 0);
+        let dropped = queue.dropped.swap(0, Ordering::Relaxed);
+        self.record.dropped = (dropped > 0).then_some(dropped);
+
         if let Ok(line) = serde_json::to_string(&self.record) {
             permit.send(line);
         }
@@ -136,8 +144,11 @@ impl http_body::Body for Logged {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        self.entry.record.bytes += data.map_or(0, Bytes::len) as u64;
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+        {
+            self.entry.record.bytes += data.len() as u64;
+        }
         Poll::Ready(frame)
     }
 

@@ -98,6 +98,7 @@ impl CertificateLoader {
         let provider = Arc::new(provider::default_provider());
         let ticketer = provider::Ticketer::new()?;
         let mut loader = Self { provider, ticketer, loaded: HashMap::new(), self_signed: None };
+
         let generated = rcgen::generate_simple_self_signed([SELF_SIGNED_NAME.to_owned()])?;
         let key_pem = generated.signing_key.serialize_pem();
         loader.self_signed = Some(loader.http_config(&generated.cert.pem(), &key_pem)?);
@@ -108,12 +109,14 @@ impl CertificateLoader {
     pub fn load(&mut self, config: &Config, errors: &mut Vec<ConfigError>) -> Certificates {
         let mut certificates = Certificates::default();
         let mut previous = std::mem::take(&mut self.loaded);
+
         for assignment in &config.certificates {
             let mut loaded = previous.remove(&assignment.id);
             if let Err(error) = self.refresh(assignment, &mut loaded) {
                 let item = format!("certificate for {}", assignment.hosts.join(", "));
                 errors.push(ConfigError { item, reason: error.to_string() });
             }
+
             let Some(loaded) = loaded else { continue };
             for host in &assignment.hosts {
                 certificates.by_host.get_or_insert_with(host, || loaded.config.clone());
@@ -123,16 +126,20 @@ impl CertificateLoader {
             }
             self.loaded.insert(assignment.id.clone(), loaded);
         }
+
         certificates.for_address = certificates.for_address.or_else(|| self.self_signed.clone());
+
         for challenge in &config.challenges {
             if let Err(error) = self.add_challenge(challenge, &mut certificates) {
                 let item = format!("challenge for {}", challenge.host);
                 errors.push(ConfigError { item, reason: error.to_string() });
             }
         }
+
         certificates
     }
 
+    /// Parses the certificate into `loaded`, unless it is unchanged. On failure, `loaded` is kept.
     fn refresh(
         &self,
         assignment: &CertificateAssignment,
@@ -145,6 +152,7 @@ impl CertificateLoader {
         if loaded.as_ref().is_some_and(|loaded| loaded.digest == digest) {
             return Ok(());
         }
+
         let config = self.http_config(&assignment.chain_pem, &assignment.key_pem)?;
         *loaded = Some(Loaded { digest, config });
         Ok(())
@@ -167,6 +175,7 @@ impl CertificateLoader {
             let key = (challenge.host.clone(), challenge.token.clone());
             certificates.http_challenges.insert(key, challenge.key_authorization.clone().into());
         }
+
         if !challenge.certificate_pem.is_empty() {
             let (chain, key) = parse(&challenge.certificate_pem, &challenge.key_pem)?;
             // `CertifiedKey::from_der` would reject the certificate's critical acmeIdentifier extension.
@@ -195,5 +204,6 @@ fn parse(
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), LoadError> {
     let chain = CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.ok().filter(|chain| !chain.is_empty()).ok_or(LoadError::Chain)?;
-    Ok((chain, PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|_| LoadError::Key)?))
+    let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|_| LoadError::Key)?;
+    Ok((chain, key))
 }

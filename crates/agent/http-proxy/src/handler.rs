@@ -103,14 +103,16 @@ impl Handler {
     pub async fn handle(&self, peer: &Peer, request: Request<Body>) -> Response<Body> {
         let start = Instant::now();
         let (request, Plan { client, action, log_entry }) = self.plan(peer, request);
+
         let (response, route) = match action {
             Action::Respond(response, route) => (*response, route),
             Action::Forward(route) => {
                 let response = match &route.chain {
                     None => send(Some(&route.target), request, client).await,
                     Some(chain) => {
-                        let (auth, target) = (route.auth_target.as_deref(), Some(&route.target));
-                        let authorize = move |_, request| send(auth, request, client);
+                        let auth_target = route.auth_target.as_deref();
+                        let target = Some(&route.target);
+                        let authorize = move |_, request| send(auth_target, request, client);
                         let forward = move |request| send(target, request, client);
                         // Boxed to keep the future small for routes without middleware.
                         Box::pin(chain.run(request, client, authorize, forward)).await
@@ -119,6 +121,7 @@ impl Handler {
                 (response, Some(route))
             }
         };
+
         let counters = route.as_ref().map_or(&self.unrouted, |route| &*route.counters);
         counters.record(response.status(), start.elapsed());
         match log_entry {
@@ -130,6 +133,7 @@ impl Handler {
     fn plan(&self, peer: &Peer, request: Request<Body>) -> (Request<Body>, Plan) {
         let snapshot = self.snapshot();
         let (mut head, body) = request.into_parts();
+
         let (client, action) = if head.method == Method::CONNECT {
             (peer.info, Action::reject(StatusCode::METHOD_NOT_ALLOWED))
         } else if head.method == Method::OPTIONS && head.uri.path() == "*" {
@@ -144,12 +148,18 @@ impl Handler {
                 Err(status) => (peer.info, Action::reject(status)),
             }
         };
+
         let request = Request::from_parts(head, body);
-        let mut log_entry =
-            snapshot.has_access_log.then(|| self.access_log.start(&request, client));
-        if let (Some(entry), Some(route)) = (&mut log_entry, action.route()) {
-            entry.set_service(&route.service_name);
+
+        let mut log_entry = None;
+        if snapshot.has_access_log {
+            let mut entry = self.access_log.start(&request, client);
+            if let Some(route) = action.route() {
+                entry.set_service(&route.service_name);
+            }
+            log_entry = Some(entry);
         }
+
         (request, Plan { client, action, log_entry })
     }
 }
@@ -169,12 +179,14 @@ fn select(
     if is_misdirected(snapshot, peer, host) {
         return Action::reject(StatusCode::MISDIRECTED_REQUEST);
     }
+
     let schemes = [peer.info.scheme, client.scheme];
     let route = match snapshot.routes.find(Query { host, path, headers: &head.headers, schemes }) {
         Ok(route) => route.clone(),
         Err(NoRoute::NotFound) => return Action::reject(StatusCode::NOT_FOUND),
         Err(NoRoute::AmbiguousPath) => return Action::reject(StatusCode::BAD_REQUEST),
     };
+
     if route.redirects_to_https && client.scheme == Scheme::Http {
         let response = redirect_to_https(head, host, snapshot.https_port);
         Action::Respond(Box::new(response), Some(route))
@@ -190,6 +202,7 @@ fn is_misdirected(snapshot: &Snapshot, peer: &Peer, host: &str) -> bool {
     if peer.info.scheme == Scheme::Http {
         return false;
     }
+
     let has_other_certificate = peer.server_name.as_deref().is_some_and(|name| {
         name != host
             && !snapshot.certificates.are_shared(name, host)
@@ -204,6 +217,7 @@ fn redirect_to_https(head: &Parts, host: &str, port: Option<u16>) -> Response<Bo
         Method::GET | Method::HEAD => StatusCode::MOVED_PERMANENTLY,
         _ => StatusCode::PERMANENT_REDIRECT,
     };
+
     let target = head.uri.path_and_query().map_or("/", PathAndQuery::as_str);
     match HeaderValue::try_from(format!("https://{}{target}", format_authority(host, port))) {
         Ok(location) => response::redirect(status, location),
@@ -232,6 +246,7 @@ pub async fn pass_through(
     if route.chain.as_ref().is_some_and(|chain| !chain.admits(client.address)) {
         return;
     }
+
     let result = match route.target.connect().await {
         Ok(tunnel) => tunnel.run(stream).await,
         Err(error) => Err(std::io::Error::other(error)),

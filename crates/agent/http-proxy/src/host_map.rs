@@ -29,6 +29,7 @@ impl<T> HostMap<T> {
 
     /// Returns the values whose pattern matches `host`, starting with the most specific.
     pub fn matches<'a>(&'a self, host: &str) -> impl Iterator<Item = &'a T> {
+        // For `a.example.com`, these are `.example.com`, `.com` and the empty string.
         let suffixes = host.match_indices('.').map(move |(index, _)| &host[index..]).chain([""]);
         let wildcards = suffixes.filter_map(move |suffix| self.wildcards.get(suffix));
         self.exact.get(host).into_iter().chain(wildcards)

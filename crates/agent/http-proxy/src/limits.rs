@@ -48,6 +48,7 @@ impl Default for Limits {
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let possible = usize::try_from(descriptors / DESCRIPTORS_PER_CONNECTION);
         let connections = possible.unwrap_or(usize::MAX).min(MAX_CONNECTIONS);
+
         Self {
             connections,
             connections_per_client: (connections / 2).min(4096),

@@ -62,8 +62,13 @@ pub struct LogReader {
 impl LogReader {
     /// Opens the log in `dir`, which may not exist yet.
     pub fn open(dir: PathBuf, selection: Selection) -> io::Result<Self> {
-        let files = ACCESS_LOG_FILES.iter().map(|name| open_file(&dir.join(name)));
-        let files = files.filter_map(Result::transpose).collect::<io::Result<_>>()?;
+        let mut files = VecDeque::new();
+        for name in ACCESS_LOG_FILES {
+            if let Some(file) = open_file(&dir.join(name))? {
+                files.push_back(file);
+            }
+        }
+
         let mut reader = Self { dir, selection, files, partial: Vec::new(), skip: 0 };
         match reader.selection.tail {
             Some(0) => reader.seek(SeekFrom::End(0))?,
@@ -79,25 +84,30 @@ impl LogReader {
         if self.selection.follow && self.files.len() <= 1 {
             self.open_successor()?;
         }
+
         let Some(file) = self.files.front_mut() else { return Ok(None) };
         let (size, mut lines) = read_batch(file, &mut self.partial, &self.selection)?;
         if size == 0 {
+            // The last file stays open, because the proxy may append to it.
             if self.files.len() == 1 {
                 return Ok(None);
             }
             self.files.pop_front();
             self.partial.clear();
         }
+
         let skipped = self.skip.min(lines.len() as u64);
         self.skip -= skipped;
         Ok(Some(lines.split_off(skipped as usize)))
     }
 
+    /// Appends the current file to `files`, unless it is already the last one.
     fn open_successor(&mut self) -> io::Result<()> {
         let [_, name] = ACCESS_LOG_FILES;
         let Some(current) = open_file(&self.dir.join(name))? else { return Ok(()) };
-        let inode = |file: &BufReader<File>| file.get_ref().metadata().map(|m| m.ino());
-        if self.files.back().map(inode).transpose()? != Some(inode(&current)?) {
+
+        let last_inode = self.files.back().map(inode).transpose()?;
+        if last_inode != Some(inode(&current)?) {
             self.files.push_back(current);
         }
         Ok(())
@@ -105,22 +115,35 @@ impl LogReader {
 
     /// Counts the selected records and returns to the start.
     fn count(&mut self) -> io::Result<u64> {
-        let (mut count, mut scanned) = (0, 0);
+        let mut count = 0;
+        let mut scanned = 0;
+
         for file in &mut self.files {
             let mut partial = Vec::new();
-            while scanned < MAX_SCAN_BYTES
-                && let (size @ 1.., lines) = read_batch(file, &mut partial, &self.selection)?
-            {
+            while scanned < MAX_SCAN_BYTES {
+                let (size, lines) = read_batch(file, &mut partial, &self.selection)?;
+                if size == 0 {
+                    break;
+                }
                 scanned += size;
                 count += lines.len() as u64;
             }
         }
-        self.seek(SeekFrom::Start(0)).map(|()| count)
+
+        self.seek(SeekFrom::Start(0))?;
+        Ok(count)
     }
 
     fn seek(&mut self, position: SeekFrom) -> io::Result<()> {
-        self.files.iter_mut().try_for_each(|file| file.seek(position).map(drop))
+        for file in &mut self.files {
+            file.seek(position)?;
+        }
+        Ok(())
     }
+}
+
+fn inode(file: &BufReader<File>) -> io::Result<u64> {
+    Ok(file.get_ref().metadata()?.ino())
 }
 
 /// Returns the number of bytes read, and the selected records among them.
@@ -129,13 +152,16 @@ fn read_batch(
     partial: &mut Vec<u8>,
     selection: &Selection,
 ) -> io::Result<(usize, Vec<Line>)> {
-    let (mut size, mut lines) = (0, Vec::new());
+    let mut size = 0;
+    let mut lines = Vec::new();
+
     while size < BATCH_BYTES {
         let limit = MAX_LINE_BYTES - partial.len() as u64;
         let read = file.by_ref().take(limit).read_until(b'\n', partial)?;
         if read == 0 {
             break;
         }
+
         size += read;
         if partial.pop_if(|byte| *byte == b'\n').is_some() {
             lines.extend(selection.select(std::mem::take(partial)));
@@ -149,8 +175,9 @@ fn read_batch(
 impl Selection {
     fn select(&self, data: Vec<u8>) -> Option<Line> {
         let fields: Fields = serde_json::from_slice(&data).ok()?;
-        let time =
-            i64::try_from(fields.time.parse::<jiff::Timestamp>().ok()?.as_nanosecond()).ok()?;
+        let time: jiff::Timestamp = fields.time.parse().ok()?;
+        let time = i64::try_from(time.as_nanosecond()).ok()?;
+
         let is_selected = self.services.is_empty() || self.services.contains(&fields.service);
         (is_selected && self.since.is_none_or(|since| time >= since)).then_some(Line { time, data })
     }
@@ -163,6 +190,7 @@ fn open_file(path: &Path) -> io::Result<Option<BufReader<File>>> {
         Err(Errno::NOENT) => return Ok(None),
         result => File::from(result?),
     };
+
     if !file.metadata()?.is_file() {
         return Err(io::Error::other(format!("{} is not a regular file", path.display())));
     }

@@ -61,8 +61,10 @@ impl RouteCounters {
                 latency_micros: AtomicU64::new(0),
             })
         });
+
         let class = usize::from(status.as_u16() / 100).clamp(1, 5);
         counters.responses[class - 1].fetch_add(1, Relaxed);
+
         counters.latency_buckets[bucket(latency)].fetch_add(1, Relaxed);
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         counters.latency_micros.fetch_add(micros, Relaxed);
@@ -75,6 +77,7 @@ impl RouteCounters {
         let latency_buckets = vec![0; BUCKET_COUNT];
         let mut totals =
             RouteMetrics { service, host, path, latency_buckets, ..Default::default() };
+
         for counters in workers.iter().filter_map(OnceLock::get) {
             let responses = totals.responses.iter_mut().zip(&counters.responses);
             let buckets = totals.latency_buckets.iter_mut().zip(&counters.latency_buckets);

@@ -9,12 +9,12 @@ use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use prost::Message;
 use swarm_api::{HttpMiddleware, HttpRoute};
-use swarm_spec::route::middleware::InvalidMiddleware;
 
 mod basic_auth;
 mod body_limit;
 mod chain;
 mod compress;
+mod error;
 mod forward_auth;
 mod headers;
 mod rate_limit;
@@ -25,6 +25,7 @@ mod tests;
 
 pub use chain::Chain;
 use chain::Resources;
+pub use error::CompileError;
 pub use forward_auth::AuthTarget;
 
 /// Number of cached chains below which unused entries are not removed.
@@ -51,7 +52,7 @@ pub struct Compiled {
     /// `None` if the route has no middleware, so that its requests go directly to the upstream.
     pub chain: Option<Arc<Chain>>,
     /// Set if the middleware is invalid. The route must still be served: its chain rejects every request.
-    pub error: Option<InvalidMiddleware>,
+    pub error: Option<CompileError>,
 }
 
 impl Chains {
@@ -60,12 +61,15 @@ impl Chains {
         let Some(spec) = route.middleware.as_ref().filter(|spec| has_steps(spec)) else {
             return Compiled::default();
         };
+
         let encoded = [service_id.as_bytes(), b"\0", route.encode_to_vec().as_slice()].concat();
         let key = digest::digest(&digest::SHA256, &encoded).as_ref().to_vec();
+
         let mut cache = self.cache.lock();
         if let Some(chain) = cache.chains.get(&key).and_then(Weak::upgrade) {
             return Compiled { chain: Some(chain), error: None };
         }
+
         match Chain::new(&self.resources, service_id, route, spec) {
             Ok(chain) => {
                 let chain = Arc::new(chain);

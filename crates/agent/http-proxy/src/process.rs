@@ -46,6 +46,7 @@ pub fn confine(log_dir: &Path, socket_path: &Path) -> io::Result<Confined> {
         namespace_id: namespace_id(io::stdin().as_fd())?,
         is_retiring: false,
     };
+
     let listener = ipc::listen(socket_path)?;
     sandbox::enter(log_dir)?;
     Ok(Confined { status, listener })
@@ -54,12 +55,15 @@ pub fn confine(log_dir: &Path, socket_path: &Path) -> io::Result<Confined> {
 /// Runs the proxy until it is stopped.
 pub fn run(Confined { status, listener }: Confined) -> io::Result<()> {
     let proxy = Proxy::new()?;
+
     let lines = proxy.take_access_log().ok_or(io::ErrorKind::NotFound)?;
     let log_file = LogFile::new(sandbox::LOG_DIR.into());
     thread::Builder::new().name("access-log".to_owned()).spawn(move || log_file.run(lines))?;
+
     let control = Arc::new(Control::new(proxy, status));
     let server = control.clone();
     thread::Builder::new().name("control".to_owned()).spawn(move || server.accept(&listener))?;
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         tokio::select! {
@@ -80,6 +84,7 @@ async fn wait_for_exit(control: &Control) -> io::Result<()> {
         control.terminate();
         tokio::time::sleep(TERMINATE_TIMEOUT).await;
     };
+
     tokio::select! {
         () = retired => tokio::time::sleep(LOG_FLUSH_DELAY).await,
         () = terminated => {}

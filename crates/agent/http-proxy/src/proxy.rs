@@ -54,6 +54,7 @@ impl Proxy {
     /// This parses certificates and patterns, so it must not run on a worker.
     pub fn apply(&self, config: &Config) -> Vec<ConfigError> {
         let mut compiler = self.compiler.lock();
+
         // A route can move between services, so both need their backends until the routes are replaced.
         let mut errors = self.upstreams.update(&config.services);
         self.handler.replace(compiler.compile(config, &self.upstreams, &mut errors));

@@ -52,10 +52,12 @@ impl Normalizer {
     ) -> Result<(ClientInfo, Arc<Destination>), StatusCode> {
         let destination = self.destination(request).ok_or(StatusCode::BAD_REQUEST)?;
         normalize_uri(&mut request.uri).ok_or(StatusCode::BAD_REQUEST)?;
+
         let headers = &mut request.headers;
         if request.version == Version::HTTP_2 {
             merge_split_headers(headers)?;
         }
+
         // This comes first, so that `Connection` cannot remove a header that the proxy sets.
         hop_by_hop::remove_from_request(headers, request.version)?;
         headers.insert(HOST, destination.host.header.clone());
@@ -65,18 +67,30 @@ impl Normalizer {
     /// Determines the host according to RFC 9112, section 3.2, and RFC 9113, section 8.3.1.
     fn destination(&self, request: &Parts) -> Option<Arc<Destination>> {
         let mut values = request.headers.get_all(HOST).iter().map(HeaderValue::as_bytes);
-        let (header, None) = (values.next(), values.next()) else { return None };
+        let header = values.next();
+        if values.next().is_some() {
+            return None;
+        }
+
+        // HTTP/1.1 requires the header, even if the URI has an authority.
+        if request.version == Version::HTTP_11 && header.is_none() {
+            return None;
+        }
+
         let authority = request.uri.authority().map(|authority| authority.as_str().as_bytes());
-        match (authority, header, request.version) {
-            (Some(authority), Some(header), Version::HTTP_2)
-                if !authority.eq_ignore_ascii_case(header) =>
-            {
-                None
+        if request.version == Version::HTTP_2
+            && let (Some(authority), Some(header)) = (authority, header)
+            && !authority.eq_ignore_ascii_case(header)
+        {
+            return None;
+        }
+
+        match authority.or(header) {
+            Some(authority) => self.parse(authority),
+            None if request.version == Version::HTTP_10 => {
+                self.parse(self.local_address.to_string().as_bytes())
             }
-            (_, None, Version::HTTP_11) => None,
-            (Some(authority), _, _) | (None, Some(authority), _) => self.parse(authority),
-            (None, None, Version::HTTP_10) => self.parse(self.local_address.to_string().as_bytes()),
-            (None, None, _) => None,
+            None => None,
         }
     }
 
@@ -97,16 +111,22 @@ fn normalize_uri(uri: &mut Uri) -> Option<()> {
     if !matches!(uri.scheme_str(), None | Some("http" | "https" | "ws" | "wss")) {
         return None;
     }
+
     let original = uri.path_and_query()?;
-    let normalized = match path::normalize(uri.path()).ok()? {
-        Cow::Borrowed(_) if uri.authority().is_none() && original.as_str().starts_with('/') => {
-            return Some(());
-        }
-        Cow::Borrowed(_) if original.as_str().starts_with('/') => original.clone(),
-        path => match uri.query() {
-            Some(query) => PathAndQuery::try_from(format!("{path}?{query}")).ok()?,
-            None => PathAndQuery::try_from(path.into_owned()).ok()?,
-        },
+    let path = path::normalize(uri.path()).ok()?;
+
+    // An absolute URI may have an empty path, which must become `/`.
+    let is_normalized = matches!(path, Cow::Borrowed(_)) && original.as_str().starts_with('/');
+    if is_normalized && uri.authority().is_none() {
+        return Some(());
+    }
+
+    let normalized = if is_normalized {
+        original.clone()
+    } else if let Some(query) = uri.query() {
+        PathAndQuery::try_from(format!("{path}?{query}")).ok()?
+    } else {
+        PathAndQuery::try_from(path.into_owned()).ok()?
     };
     *uri = normalized.into();
     Some(())
@@ -120,11 +140,13 @@ fn merge_split_headers(headers: &mut HeaderMap) -> Result<(), StatusCode> {
             let cookie = HeaderValue::try_from(cookies.join(&b"; "[..]));
             headers.insert(COOKIE, cookie.map_err(|_| StatusCode::BAD_REQUEST)?);
         }
+
         // h2 has verified that all lengths are equal.
         if let Some(length) = headers.get(CONTENT_LENGTH).cloned() {
             headers.insert(CONTENT_LENGTH, length);
         }
     }
+
     if headers.len() > MAX_HEADERS {
         return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
     }

@@ -92,23 +92,24 @@ impl<T: Clone> RouteTable<T> {
         let path = comparable_path(route)?;
         let headers = header_conditions(route)?;
         let is_passthrough = route.protocol() == BackendProtocol::TlsPassthrough;
+
         let host = self.hosts.get_or_insert_with(&route.host, || HostRoutes {
             by_path: FnvHashMap::default(),
             path_lengths: Vec::new(),
             passthrough: None,
             terminates_tls: false,
         });
-        let scheme = match route.scheme() {
-            scheme if !is_passthrough => scheme,
-            _ => RouteScheme::Http,
-        };
+
+        let scheme = if is_passthrough { RouteScheme::Http } else { route.scheme() };
         host.terminates_tls |= scheme != RouteScheme::Http;
+
         if is_passthrough {
             host.passthrough.get_or_insert_with(|| target.clone());
             if route.scheme() != RouteScheme::Redirect {
                 return Ok(());
             }
         }
+
         let rank = Rank {
             is_passthrough,
             priority: Reverse(route.priority),
@@ -126,6 +127,9 @@ impl<T: Clone> RouteTable<T> {
     /// Returns the target for a request.
     pub fn find(&self, query: Query<'_>) -> Result<&T, NoRoute> {
         let (precedence, target) = self.best_match(query).ok_or(NoRoute::NotFound)?;
+
+        // If `/admin` has a route with authentication, `/admin%2Fusers` would otherwise bypass it
+        // through the route for `/`, and a task that decodes the slash would serve it.
         for path in path::interpretations(query.path) {
             let other = self.best_match(Query { path: &path, ..query });
             if other.is_some_and(|(other, _)| other < precedence) {
@@ -137,10 +141,13 @@ impl<T: Clone> RouteTable<T> {
 
     /// Returns the target for TLS connections to `server_name` if they must not be terminated.
     pub fn find_passthrough(&self, server_name: &str) -> Option<&T> {
+        // The most specific host that handles TLS decides.
         let mut hosts = self.hosts.matches(server_name);
-        hosts.find(|host| host.passthrough.is_some() || host.terminates_tls)?.passthrough.as_ref()
+        let host = hosts.find(|host| host.passthrough.is_some() || host.terminates_tls)?;
+        host.passthrough.as_ref()
     }
 
+    /// Returns the best target and its precedence: the position of its host, then its rank.
     fn best_match(&self, query: Query<'_>) -> Option<((usize, Rank), &T)> {
         let path = path::comparable(query.path);
         self.hosts.matches(query.host).enumerate().find_map(|(position, host)| {
@@ -159,6 +166,7 @@ impl<T> HostRoutes<T> {
         rules.insert(rules.partition_point(|other| other.rank < rule.rank), rule);
     }
 
+    /// Looks up each prefix of `path` that has the length of some rule's path.
     fn find(&self, path: &[u8], query: Query<'_>) -> Option<&Rule<T>> {
         let splits = self.path_lengths.iter().map_while(|length| path.split_at_checked(*length));
         let matches = splits.filter_map(|(prefix, rest)| {
@@ -181,10 +189,12 @@ impl<T> Rule<T> {
             RouteScheme::Http => query.schemes.contains(&Scheme::Http),
             RouteScheme::Https => query.schemes.contains(&Scheme::Https),
         };
-        let has_header = |(name, expected): &(HeaderName, HeaderValue)| {
-            query.headers.get_all(name).iter().any(|value| value == expected)
-        };
-        path_matches && scheme_matches && self.headers.iter().all(has_header)
+
+        path_matches
+            && scheme_matches
+            && self.headers.iter().all(|(name, expected)| {
+                query.headers.get_all(name).iter().any(|value| value == expected)
+            })
     }
 }
 
@@ -199,11 +209,14 @@ fn comparable_path(route: &HttpRoute) -> Result<Box<[u8]>, InvalidRoute> {
 }
 
 fn header_conditions(route: &HttpRoute) -> Result<Box<[(HeaderName, HeaderValue)]>, InvalidRoute> {
-    let parse = |(name, value): (&String, &String)| {
-        let condition = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-        condition.ok_or_else(|| InvalidRoute::Header(name.clone()))
-    };
-    route.headers.iter().map(parse).collect()
+    let mut conditions = Vec::new();
+    for (name, value) in &route.headers {
+        match (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+            (Ok(name), Ok(value)) => conditions.push((name, value)),
+            _ => return Err(InvalidRoute::Header(name.clone())),
+        }
+    }
+    Ok(conditions.into())
 }
 
 #[cfg(test)]

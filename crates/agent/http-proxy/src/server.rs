@@ -63,6 +63,7 @@ impl Server {
         listener::configure(&listener)?;
         let _runtime = self.runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
+
         let stop = self.context.shutdown.child_token();
         self.listeners.lock().insert(scheme, stop.clone().drop_guard());
         let accept = listener::accept(self.context.clone(), listener, scheme);
@@ -79,6 +80,7 @@ impl Server {
     pub async fn shutdown(&self) {
         self.context.is_shutting_down.store(true, Ordering::Relaxed);
         self.context.shutdown.cancel();
+
         let connections = self.context.workers.iter().map(|(_, connections)| connections);
         let trackers: Vec<_> = [&self.accept_loops].into_iter().chain(connections).collect();
         for tasks in trackers {

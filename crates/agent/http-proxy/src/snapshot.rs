@@ -60,23 +60,31 @@ impl Compiler {
     ) -> Snapshot {
         let mut previous = std::mem::take(&mut self.counters);
         let mut routes = RouteTable::default();
+
         // All nodes must select the same route among those with equal precedence.
         let mut services: Vec<_> = config.services.iter().collect();
         services.sort_by(|a, b| a.service_name.cmp(&b.service_name));
+
         for service in services {
             for route in &service.routes {
+                // A route that remains keeps its counters.
                 let labels = (service.service_name.clone(), route.host.clone(), route.path.clone());
                 let existing = previous.remove(&labels);
                 let counters = self.counters.entry(labels);
                 let counters = counters.or_insert_with(|| existing.unwrap_or_default()).clone();
+
                 let compiled = self.chains.compile(&service.service_id, route);
-                errors.extend(compiled.error.map(|error| route_error(service, route, &error)));
+                if let Some(error) = compiled.error {
+                    errors.push(route_error(service, route, &error));
+                }
+
                 let target = Route::new(service, route, compiled.chain, counters, upstreams);
                 if let Err(error) = routes.insert(route, Arc::new(target)) {
                     errors.push(route_error(service, route, &error));
                 }
             }
         }
+
         let https_port = u16::try_from(config.settings.https_port).ok();
         Snapshot {
             routes,
@@ -105,6 +113,7 @@ impl Route {
             let route = HttpRoute { port: auth.port, ..HttpRoute::default() };
             Box::new(upstreams.target(&auth.service_id, &route))
         });
+
         Self {
             service_name: service.service_name.as_str().into(),
             redirects_to_https: route.scheme() == RouteScheme::Redirect,
@@ -131,7 +140,9 @@ fn trusted_proxies(settings: &HttpSettings, errors: &mut Vec<ConfigError>) -> Tr
     for text in &settings.trusted_proxies {
         match parse_network(text) {
             Ok(network) => networks.push(network),
-            Err(reason) => errors.push(ConfigError { item: "trusted proxy".into(), reason }),
+            Err(error) => {
+                errors.push(ConfigError { item: "trusted proxy".into(), reason: error.to_string() })
+            }
         }
     }
     TrustedProxies(networks)

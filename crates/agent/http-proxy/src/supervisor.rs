@@ -89,15 +89,18 @@ impl ProxySupervisor {
     ) -> Self {
         let namespace: Arc<Mutex<Option<OwnedFd>>> = Arc::default();
         let needs_discovery = Arc::new(AtomicBool::new(true));
-        let (next_namespace, has_exited) = (namespace.clone(), needs_discovery.clone());
+
+        let next_namespace = namespace.clone();
         let spawn = move |mut command: Command| {
             let namespace = next_namespace.lock().take().ok_or(io::ErrorKind::NotFound)?;
             command.stdin(namespace).spawn()
         };
+        let has_exited = needs_discovery.clone();
         let supervisor = Supervisor::new(config.command).with_spawn(spawn).on_exit(move || {
             has_exited.store(true, Ordering::SeqCst);
             on_exit();
         });
+
         Self {
             socket_dir: config.socket_dir,
             binary_id: supervisor.binary_id().ok(),
@@ -113,19 +116,24 @@ impl ProxySupervisor {
 
     /// Adopts the processes of a previous daemon without changing them, for as long as the desired state is unknown.
     pub fn observe(&mut self) -> Report {
-        let errors = self.discover().err().map(|error| error.to_string());
+        let mut errors = Vec::new();
+        if let Err(error) = self.discover() {
+            errors.push(error.to_string());
+        }
+
         if self.active().is_none() {
             // No process can be configured, so clients must try another node.
             self.listeners.clear();
         }
-        self.report(errors.into_iter().collect())
+        self.report(errors)
     }
 
     /// Makes the processes match `desired`.
     pub fn reconcile(&mut self, desired: Desired) -> Report {
         let mut errors = Vec::new();
-        let result = self.discover().and_then(|()| self.run(desired, &mut errors));
-        errors.extend(result.err().map(|error| error.to_string()));
+        if let Err(error) = self.discover().and_then(|()| self.run(desired, &mut errors)) {
+            errors.push(error.to_string());
+        }
         self.report(errors)
     }
 
@@ -135,15 +143,23 @@ impl ProxySupervisor {
             self.listeners.clear();
             self.processes.iter_mut().try_for_each(Connection::retire)
         });
+
         let mut errors = config.map(|config| self.configure(config)).unwrap_or_default();
-        errors.extend(result.err().map(|error| error.to_string()));
+        if let Err(error) = result {
+            errors.push(error.to_string());
+        }
         self.report(errors)
     }
 
     /// Returns the traffic since the previous call. A service version has one entry per process.
     pub fn take_traffic(&mut self) -> Vec<HttpTraffic> {
-        let responses = self.processes.iter_mut().flat_map(|p| p.call(&Request::TakeTraffic));
-        responses.flat_map(|response| response.decode_traffic().unwrap_or_default()).collect()
+        let mut traffic = Vec::new();
+        for process in &mut self.processes {
+            if let Ok(response) = process.call(&Request::TakeTraffic) {
+                traffic.extend(response.decode_traffic().unwrap_or_default());
+            }
+        }
+        traffic
     }
 
     /// Returns the counters of the process that accepts connections.
@@ -161,9 +177,15 @@ impl ProxySupervisor {
         if !is_due && self.processes.iter().all(Connection::is_open) {
             return Ok(());
         }
+
         let active = self.active().map(|process| process.socket_path().to_owned());
-        self.processes.retain_mut(|p| p.is_open() && p.call(&Request::Status).is_ok());
-        self.adopt_all().inspect_err(|_| self.needs_discovery.store(true, Ordering::SeqCst))?;
+        self.processes
+            .retain_mut(|process| process.is_open() && process.call(&Request::Status).is_ok());
+        if let Err(error) = self.adopt_all() {
+            self.needs_discovery.store(true, Ordering::SeqCst);
+            return Err(error);
+        }
+
         if active.is_some_and(|path| !self.is_connected(&path)) {
             tracing::warn!("swarmd-proxy exited unexpectedly");
             self.crash_count += 1;
@@ -180,6 +202,7 @@ impl ProxySupervisor {
             if self.is_connected(&path) {
                 continue;
             }
+
             let adopted = Connection::adopt(&path, &self.supervisor, self.wake_socket.as_fd())?;
             let Some(mut process) = adopted else { continue };
             for scheme in [Scheme::Http, Scheme::Https] {
@@ -199,25 +222,34 @@ impl ProxySupervisor {
         if let Err(error) = self.start_if_needed(desired.namespace, &desired.config) {
             errors.push(error.to_string());
         }
-        let Some(index) = self.processes.iter().rposition(|p| !p.status.is_retiring) else {
+
+        let Some(active) = self.processes.iter().rposition(|process| !process.status.is_retiring)
+        else {
             self.listeners.clear();
             return Ok(());
         };
+
         errors.extend(self.open_listeners(desired.ports));
         for (scheme, listener) in &self.listeners {
-            self.processes[index].serve(*scheme, listener)?;
+            self.processes[active].serve(*scheme, listener)?;
         }
-        self.processes[..index].iter_mut().try_for_each(Connection::retire)
+
+        // The older processes retire only now, so that one process always accepts connections.
+        self.processes[..active].iter_mut().try_for_each(Connection::retire)
     }
 
     /// Sends `config` to all processes, and returns the errors.
     fn configure(&mut self, config: &ConfigItems) -> Vec<String> {
-        let configure = |process: &mut Connection| {
+        let mut errors = Vec::new();
+        for process in &mut self.processes {
             // A retiring process may exit at any time.
-            let error = process.configure(config).err().filter(|_| !process.status.is_retiring)?;
-            Some(format!("failed to configure swarmd-proxy: {error}"))
-        };
-        self.processes.iter_mut().filter_map(configure).collect()
+            if let Err(error) = process.configure(config)
+                && !process.status.is_retiring
+            {
+                errors.push(format!("failed to configure swarmd-proxy: {error}"));
+            }
+        }
+        errors
     }
 
     /// Starts and configures a process, unless the active one runs the installed binary in `namespace`.
@@ -229,53 +261,78 @@ impl ProxySupervisor {
         let active = self.active().map(|process| process.status);
         let Some(namespace) = namespace else { return Ok(()) };
         let namespace_id = namespace_id(namespace.as_fd())?;
-        let is_installed = |id: BinaryId| self.binary_id.is_none_or(|installed| installed == id);
-        if active.is_some_and(|s| s.namespace_id == namespace_id && is_installed(s.binary_id)) {
+        if let Some(status) = active
+            && status.namespace_id == namespace_id
+            && self.binary_id.is_none_or(|installed| installed == status.binary_id)
+        {
             return Ok(());
         }
+
         *self.namespace.lock() = Some(namespace);
         let path = socket_dir::path(&self.socket_dir, rand::random());
-        let started = self.supervisor.start(&path).and_then(|client| {
-            let connected = Connection::new(client, self.wake_socket.as_fd());
-            let mut process = connected.map_err(startup_error)?;
-            process.configure(config).map(|()| process)
-        });
-        let process = started.inspect_err(|_| discard(&path))?;
+        let process = self.start(&path, config).inspect_err(|_| discard(&path))?;
+
         self.binary_id = Some(process.status.binary_id);
         self.processes.push(process);
         Ok(())
     }
 
+    /// Starts a process with the control socket `path`, and configures it.
+    fn start(&mut self, path: &Path, config: &ConfigItems) -> io::Result<Connection> {
+        let client = self.supervisor.start(path)?;
+        let mut process =
+            Connection::new(client, self.wake_socket.as_fd()).map_err(startup_error)?;
+        process.configure(config)?;
+        Ok(process)
+    }
+
     /// Opens the listeners whose port has changed, and returns the errors. A previous port is served until that succeeds.
     fn open_listeners(&mut self, ports: [(Scheme, u16); 2]) -> Vec<String> {
-        let (mut opened, mut errors) = (Vec::new(), Vec::new());
+        let mut opened = Vec::new();
+        let mut errors = Vec::new();
+
         for (scheme, port) in ports {
-            let has_port = |socket: &&TcpListener| listener::port(socket) == Some(port);
-            if self.listeners.get(&scheme).filter(has_port).is_some() {
+            if self.listeners.get(&scheme).and_then(listener::port) == Some(port) {
                 continue;
             }
+
             // The port may have belonged to the other scheme.
-            let existing = self.listeners.values().find(has_port);
-            match existing.map_or_else(|| listener::open(port), TcpListener::try_clone) {
+            let result =
+                match self.listeners.values().find(|socket| listener::port(socket) == Some(port)) {
+                    Some(existing) => existing.try_clone(),
+                    None => listener::open(port),
+                };
+            match result {
                 Ok(socket) => opened.push((scheme, socket)),
                 Err(error) => errors.push(format!("failed to listen on port {port}: {error}")),
             }
         }
+
         self.listeners.extend(opened);
         errors
     }
 
     fn report(&mut self, errors: Vec<String>) -> Report {
-        let draining: Vec<_> = self.processes.iter_mut().map(Connection::draining_tasks).collect();
+        let mut draining_tasks = BTreeSet::new();
+        let mut is_drain_unknown = false;
+        for process in &mut self.processes {
+            match process.draining_tasks() {
+                Ok(tasks) => draining_tasks.extend(tasks),
+                Err(_) => is_drain_unknown = true,
+            }
+        }
+
         // A slow process to which the daemon could not reconnect is missing from `processes`.
-        let is_drain_unknown =
-            self.needs_discovery.load(Ordering::SeqCst) || draining.iter().any(Result::is_err);
-        let draining_tasks = draining.into_iter().flatten().flatten().collect();
+        is_drain_unknown |= self.needs_discovery.load(Ordering::SeqCst);
+
         Report {
             errors,
             draining_tasks,
             is_drain_unknown,
-            config_errors: self.active().map(|p| p.config_errors.clone()).unwrap_or_default(),
+            config_errors: self
+                .active()
+                .map(|process| process.config_errors.clone())
+                .unwrap_or_default(),
             process_count: self.processes.len(),
             crash_count: self.crash_count,
         }

@@ -91,6 +91,7 @@ fn start_worker(index: usize, stop: CancellationToken) -> io::Result<Handle> {
     builder.enable_io().enable_time().max_blocking_threads(MAX_BLOCKING_THREADS);
     let runtime = builder.build()?;
     let handle = runtime.handle().clone();
+
     std::thread::Builder::new().name(format!("proxy-{index}")).spawn(move || {
         INDEX.set(index);
         runtime.block_on(stop.cancelled());

@@ -9,6 +9,7 @@ use swarm_api::HttpBasicAuth;
 use swarm_spec::route::htpasswd::{self, Entry};
 use zeroize::Zeroizing;
 
+use super::error::StepError;
 use super::headers;
 use crate::body::Body;
 use crate::client::ClientInfo;
@@ -33,22 +34,23 @@ pub struct BasicAuth {
 }
 
 impl BasicAuth {
-    pub fn new(spec: &HttpBasicAuth) -> Result<Self, String> {
-        let lines = spec.users.iter().map(String::as_str);
-        let mut users = htpasswd::parse(lines).map_err(|error| error.to_string())?;
+    pub(super) fn new(spec: &HttpBasicAuth) -> Result<Self, StepError> {
+        let mut users = htpasswd::parse(spec.users.iter().map(String::as_str))?;
         // As in Traefik, the last entry of a user applies.
         users.reverse();
         users.sort_by(|a, b| a.name.cmp(&b.name));
         users.dedup_by(|a, b| a.name == b.name);
+
         let realm = if spec.realm.is_empty() { DEFAULT_REALM } else { &spec.realm };
-        let challenge = HeaderValue::from_bytes(format!("Basic realm=\"{realm}\"").as_bytes());
-        let user_header = Some(spec.user_header.as_str()).filter(|name| !name.is_empty());
-        Ok(Self {
-            users,
-            challenge: challenge.map_err(|_| "the realm is invalid")?,
-            removes_header: spec.remove_header,
-            user_header: user_header.map(headers::parse_name).transpose()?,
-        })
+        let challenge = HeaderValue::from_bytes(format!("Basic realm=\"{realm}\"").as_bytes())
+            .map_err(|_| StepError::Realm)?;
+
+        let user_header = match spec.user_header.as_str() {
+            "" => None,
+            name => Some(headers::parse_name(name)?),
+        };
+
+        Ok(Self { users, challenge, removes_header: spec.remove_header, user_header })
     }
 
     /// Authenticates a request and updates its headers. Returns the rejection if it fails.
@@ -69,6 +71,7 @@ impl BasicAuth {
                 return Some(response);
             }
         }
+
         if self.removes_header {
             headers.remove(AUTHORIZATION);
         }
@@ -84,14 +87,22 @@ impl BasicAuth {
     /// Parses the credentials. With several Authorization headers, the task might read another one than the proxy.
     fn attempt(&self, headers: &HeaderMap) -> Option<Attempt<'_>> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
-        let (Some(value), None) = (values.next(), values.next()) else { return None };
+        let value = values.next()?;
+        if values.next().is_some() {
+            return None;
+        }
+
         let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
         if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > MAX_CREDENTIALS_BYTES {
             return None;
         }
+
         let decoded = Zeroizing::new(STANDARD.decode(encoded.trim_start()).ok()?);
         let colon = decoded.iter().position(|byte| *byte == b':')?;
-        let (name, password) = (&decoded[..colon], &decoded[colon + 1..]);
+        let name = &decoded[..colon];
+        let password = &decoded[colon + 1..];
+
+        // The decoy is also computed for a known user, so that both cases take the same time.
         let decoy = self.decoy_index(name);
         let index = self.users.binary_search_by(|user| user.name.as_bytes().cmp(name));
         Some(Attempt {

@@ -26,6 +26,7 @@ where
     if limit == 0 || size.upper().is_some_and(|upper| upper <= limit) {
         return send(request).await;
     }
+
     let is_exceeded = Arc::new(AtomicBool::new(false));
     let request = request.map(|body| {
         Body::boxed(Limited { body, remaining: limit, is_exceeded: Arc::clone(&is_exceeded) })
@@ -52,12 +53,16 @@ impl http_body::Body for Limited {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        let Some(remaining) = self.remaining.checked_sub(data.map_or(0, Bytes::len) as u64) else {
-            self.is_exceeded.store(true, Ordering::Relaxed);
-            return Poll::Ready(Some(Err(BodyError::TooLarge)));
-        };
-        self.remaining = remaining;
+
+        if let Some(Ok(frame)) = &frame
+            && let Some(data) = frame.data_ref()
+        {
+            let Some(remaining) = self.remaining.checked_sub(data.len() as u64) else {
+                self.is_exceeded.store(true, Ordering::Relaxed);
+                return Poll::Ready(Some(Err(BodyError::TooLarge)));
+            };
+            self.remaining = remaining;
+        }
         Poll::Ready(frame)
     }
 

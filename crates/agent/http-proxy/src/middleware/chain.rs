@@ -9,11 +9,12 @@ use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderValue, Request, Response, StatusCode};
 use ipnet::IpNet;
 use swarm_api::{HttpMaintenance, HttpMiddleware, HttpRoute};
-use swarm_spec::route::middleware::{InvalidMiddleware, parse_network};
+use swarm_spec::route::middleware::parse_network;
 
 use super::basic_auth::{BasicAuth, Verifier};
 use super::body_limit;
 use super::compress::{Compressor, Preference};
+use super::error::{CompileError, StepError};
 use super::forward_auth::{AuthTarget, ForwardAuth};
 use super::headers::HeaderChanges;
 use super::rate_limit::{Buckets, RateLimit};
@@ -63,30 +64,30 @@ impl Chain {
         service_id: &str,
         route: &HttpRoute,
         spec: &HttpMiddleware,
-    ) -> Result<Self, InvalidMiddleware> {
+    ) -> Result<Self, CompileError> {
         if !spec.disabled_reason.is_empty() {
             return Ok(Self::disabled(resources));
         }
-        let invalid =
-            |field: &'static str| move |reason: String| InvalidMiddleware { field, reason };
-        let allow: Result<Vec<_>, _> = spec.allow.iter().map(|text| parse_network(text)).collect();
+
         let rate_limit =
             spec.rate_limit.as_ref().map(|limit| resources.buckets.limit(service_id, route, limit));
         let basic_auth = spec.basic_auth.as_ref().map(BasicAuth::new);
         let forward_auth = spec.forward_auth.as_ref().map(ForwardAuth::new);
+
         let steps = Steps {
-            allow: allow.map_err(invalid("allow"))?,
-            rate_limit: rate_limit.transpose().map_err(invalid("rate_limit"))?,
+            allow: field("allow", parse_networks(&spec.allow))?,
+            rate_limit: field("rate_limit", rate_limit.transpose())?,
             maintenance_page: spec.maintenance.as_ref().map(maintenance_page),
-            redirects: Redirects::new(&spec.redirects).map_err(invalid("redirects"))?,
-            basic_auth: basic_auth.transpose().map_err(invalid("basic_auth"))?,
-            forward_auth: forward_auth.transpose().map_err(invalid("forward_auth"))?,
+            redirects: field("redirects", Redirects::new(&spec.redirects))?,
+            basic_auth: field("basic_auth", basic_auth.transpose())?,
+            forward_auth: field("forward_auth", forward_auth.transpose())?,
             max_body_bytes: spec.max_body_bytes,
             rewrite: Rewrite::new(&spec.strip_prefixes, &spec.add_prefix),
-            request_headers: HeaderChanges::new(&spec.request_headers)
-                .map_err(invalid("request_headers"))?,
-            response_headers: HeaderChanges::new(&spec.response_headers)
-                .map_err(invalid("response_headers"))?,
+            request_headers: field("request_headers", HeaderChanges::new(&spec.request_headers))?,
+            response_headers: field(
+                "response_headers",
+                HeaderChanges::new(&spec.response_headers),
+            )?,
             compress: spec.compress,
         };
         Ok(Self { resources: Arc::clone(resources), steps: Some(Box::new(steps)) })
@@ -123,19 +124,27 @@ impl Chain {
             let Some(steps) = &self.steps else {
                 return response::error(StatusCode::SERVICE_UNAVAILABLE);
             };
+
             let (mut head, body) = request.into_parts();
             let preference = steps.compress.then(|| Preference::of(&head));
+
             let mut rejection = steps.screen(&self.resources, &head, client).await;
-            if let (true, Some(auth)) = (rejection.is_none(), &steps.basic_auth) {
+            if rejection.is_none()
+                && let Some(auth) = &steps.basic_auth
+            {
                 rejection = auth.check(&self.resources.verifier, &mut head.headers, client).await;
             }
-            if let (true, Some(auth)) = (rejection.is_none(), &steps.forward_auth) {
+            if rejection.is_none()
+                && let Some(auth) = &steps.forward_auth
+            {
                 rejection = auth.check(&mut head, client.address, authorize).await;
             }
+
             let mut response = match rejection {
                 Some(response) => response,
                 None => steps.send(Request::from_parts(head, body), forward).await,
             };
+
             steps.response_headers.apply(response.headers_mut());
             match preference {
                 Some(preference) => self.resources.compressor.apply(preference, response),
@@ -161,11 +170,13 @@ impl Steps {
         if !self.allows(address) {
             return Some(response::error(StatusCode::FORBIDDEN));
         }
-        let limited = self.rate_limit.and_then(|limit| resources.buckets.check(limit, address));
-        if let Some(response) =
-            limited.or_else(|| self.maintenance_page.clone().map(maintenance_response))
+        if let Some(limit) = self.rate_limit
+            && let Some(rejection) = resources.buckets.check(limit, address)
         {
-            return Some(response);
+            return Some(rejection);
+        }
+        if let Some(page) = &self.maintenance_page {
+            return Some(maintenance_response(page.clone()));
         }
         self.redirects.check(&resources.match_thread, head, client.scheme).await
     }
@@ -179,9 +190,22 @@ impl Steps {
         if self.rewrite.apply(&mut request).is_none() {
             return response::error(StatusCode::BAD_REQUEST);
         }
+
         self.request_headers.apply(request.headers_mut());
         body_limit::forward(self.max_body_bytes, request, forward).await
     }
+}
+
+/// Attributes the error of a step to the field `name` of [`HttpMiddleware`].
+fn field<T>(name: &'static str, result: Result<T, StepError>) -> Result<T, CompileError> {
+    result.map_err(|error| error.in_field(name))
+}
+
+fn parse_networks(texts: &[String]) -> Result<Vec<IpNet>, StepError> {
+    texts
+        .iter()
+        .map(|text| parse_network(text).map_err(|error| StepError::Spec(error.into())))
+        .collect()
 }
 
 fn maintenance_page(spec: &HttpMaintenance) -> Bytes {

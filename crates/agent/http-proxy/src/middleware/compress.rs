@@ -47,21 +47,27 @@ pub struct Preference(Option<Encoding>);
 impl Preference {
     /// Selects the encoding with the highest weight in Accept-Encoding. `*` allows only gzip, which every client decodes.
     pub fn of(head: &Parts) -> Self {
-        let weight = |coding: &str| {
-            headers::list(&head.headers, ACCEPT_ENCODING).find_map(|item| {
-                let (name, parameter) = item.split_once(';').unwrap_or((item, "q=1"));
-                let weight = parameter.split_once('=').map_or("", |(_, weight)| weight.trim());
-                let is_match = name.trim().eq_ignore_ascii_case(coding);
-                is_match.then(|| weight.parse::<f32>().unwrap_or(0.0))
-            })
-        };
-        let zstd = weight("zstd").unwrap_or(0.0);
-        let gzip = weight("gzip").or_else(|| weight("*")).unwrap_or(0.0);
+        let headers = &head.headers;
+        let zstd = weight(headers, "zstd").unwrap_or(0.0);
+        let gzip = weight(headers, "gzip").or_else(|| weight(headers, "*")).unwrap_or(0.0);
         let (encoding, best) =
             if zstd >= gzip { (Encoding::Zstd, zstd) } else { (Encoding::Gzip, gzip) };
-        let is_preferred = best > 0.0 && best >= weight("identity").unwrap_or(0.0);
+
+        let is_preferred = best > 0.0 && best >= weight(headers, "identity").unwrap_or(0.0);
         Self((is_preferred && head.method != Method::HEAD).then_some(encoding))
     }
+}
+
+/// Returns the weight of `coding` if Accept-Encoding lists it. A malformed weight counts as 0.
+fn weight(headers: &HeaderMap, coding: &str) -> Option<f32> {
+    for item in headers::list(headers, ACCEPT_ENCODING) {
+        let (name, parameter) = item.split_once(';').unwrap_or((item, "q=1"));
+        if name.trim().eq_ignore_ascii_case(coding) {
+            let weight = parameter.split_once('=').map_or("", |(_, weight)| weight.trim());
+            return Some(weight.parse().unwrap_or(0.0));
+        }
+    }
+    None
 }
 
 /// Compresses the responses of all routes.
@@ -86,8 +92,12 @@ impl Compressor {
             return response;
         }
         add_vary(response.headers_mut());
-        let is_small = response.body().size_hint().upper().is_some_and(|n| n < MIN_BODY_BYTES);
-        let Some(encoding) = preference.0.filter(|_| !is_small) else { return response };
+
+        let Some(encoding) = preference.0 else { return response };
+        if response.body().size_hint().upper().is_some_and(|size| size < MIN_BODY_BYTES) {
+            return response;
+        }
+
         let Ok(permit) = Arc::clone(&self.encoders).try_acquire_owned() else { return response };
         let Ok(encoder) = encoding.encoder() else { return response };
         mark_encoded(response.headers_mut(), encoding);
@@ -98,10 +108,13 @@ impl Compressor {
 fn is_compressible(headers: &HeaderMap) -> bool {
     let is_fixed = headers.contains_key(CONTENT_ENCODING)
         || headers.contains_key(CONTENT_RANGE)
-        || headers::list(headers, CACHE_CONTROL).any(|d| d.eq_ignore_ascii_case("no-transform"));
+        || headers::list(headers, CACHE_CONTROL)
+            .any(|directive| directive.eq_ignore_ascii_case("no-transform"));
+
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = content_type.and_then(|text| text.split(';').next()).unwrap_or_default();
     let media_type = media_type.trim().to_ascii_lowercase();
+
     if is_fixed || media_type == "text/event-stream" || media_type.starts_with("application/grpc") {
         return false;
     }
@@ -112,8 +125,9 @@ fn is_compressible(headers: &HeaderMap) -> bool {
 }
 
 fn add_vary(headers: &mut HeaderMap) {
-    let is_covered = |name: &str| name == "*" || name.eq_ignore_ascii_case("accept-encoding");
-    if !headers::list(headers, VARY).any(is_covered) {
+    let is_covered = headers::list(headers, VARY)
+        .any(|name| name == "*" || name.eq_ignore_ascii_case("accept-encoding"));
+    if !is_covered {
         headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
     }
 }
@@ -125,9 +139,12 @@ fn mark_encoded(headers: &mut HeaderMap, encoding: Encoding) {
     for name in STALE_HEADERS {
         headers.remove(name);
     }
+
     // A strong validator promises identical bytes.
-    let strong = headers.get(ETAG).map(HeaderValue::as_bytes).filter(|tag| !tag.starts_with(b"W/"));
-    if let Some(Ok(weak)) = strong.map(|tag| HeaderValue::from_bytes(&[&b"W/"[..], tag].concat())) {
+    if let Some(tag) = headers.get(ETAG).map(HeaderValue::as_bytes)
+        && !tag.starts_with(b"W/")
+        && let Ok(weak) = HeaderValue::from_bytes(&[&b"W/"[..], tag].concat())
+    {
         headers.insert(ETAG, weak);
     }
 }

@@ -11,6 +11,7 @@ use swarm_api::HttpForwardAuth;
 use swarm_spec::route::middleware::parse_auth_address;
 use tokio::time::timeout;
 
+use super::error::StepError;
 use super::headers;
 use crate::body::Body;
 use crate::response;
@@ -61,18 +62,20 @@ pub struct ForwardAuth {
 }
 
 impl ForwardAuth {
-    pub fn new(spec: &HttpForwardAuth) -> Result<Self, String> {
-        let address = parse_auth_address(&spec.address)?;
-        let port = u16::try_from(spec.port).ok();
-        let Some(port) = port.filter(|port| *port != 0 && !spec.service_id.is_empty()) else {
-            return Err(format!("{} is not a service that this route may use", address.host));
-        };
+    pub(super) fn new(spec: &HttpForwardAuth) -> Result<Self, StepError> {
+        let address =
+            parse_auth_address(&spec.address).map_err(|error| StepError::Spec(error.into()))?;
+        let port = u16::try_from(spec.port).unwrap_or(0);
+        if port == 0 || spec.service_id.is_empty() {
+            return Err(StepError::AuthService { host: address.host.to_owned() });
+        }
+
         let slash = if address.target.starts_with('/') { "" } else { "/" };
         let names = spec.response_headers.iter().map(|name| headers::parse_name(name));
         Ok(Self {
             target: AuthTarget { service_id: spec.service_id.clone(), port },
-            host: HeaderValue::from_str(address.authority).map_err(|error| error.to_string())?,
-            uri: Uri::try_from([slash, address.target].concat()).map_err(|e| e.to_string())?,
+            host: HeaderValue::from_str(address.authority).map_err(StepError::AuthHost)?,
+            uri: Uri::try_from([slash, address.target].concat()).map_err(StepError::AuthPath)?,
             response_headers: names.collect::<Result<_, _>>()?,
         })
     }
@@ -95,12 +98,14 @@ impl ForwardAuth {
         let Ok(response) = timeout(RESPONSE_TIMEOUT, send(&self.target, request)).await else {
             return Some(response::error(StatusCode::GATEWAY_TIMEOUT));
         };
+
         if response.status().is_informational() {
             return Some(response::error(StatusCode::BAD_GATEWAY));
         }
         if !response.status().is_success() {
             return Some(response);
         }
+
         let (grant, body) = response.into_parts();
         for name in &self.response_headers {
             headers::remove(&mut head.headers, name);
@@ -108,6 +113,7 @@ impl ForwardAuth {
                 head.headers.append(name, value.clone());
             }
         }
+
         // After a timeout, the connection is closed instead.
         let _ = timeout(DRAIN_TIMEOUT, drain(body)).await;
         None
@@ -117,6 +123,7 @@ impl ForwardAuth {
     fn request(&self, head: &Parts, client: IpAddr) -> Option<Request<Body>> {
         let mut request = Request::new(Body::empty());
         *request.uri_mut() = self.uri.clone();
+
         let headers = request.headers_mut();
         headers.clone_from(&head.headers);
         for name in OMITTED_HEADERS {
@@ -124,9 +131,11 @@ impl ForwardAuth {
         }
         headers::remove(headers, &X_FORWARDED_METHOD);
         headers::remove(headers, &X_FORWARDED_URI);
+
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         headers.insert(X_FORWARDED_URI, HeaderValue::from_bytes(target.as_bytes()).ok()?);
         headers.insert(X_FORWARDED_METHOD, HeaderValue::from_str(head.method.as_str()).ok()?);
+
         // A trusted proxy may pass on its client's values, which would select the policy of another host or network.
         headers.insert(X_FORWARDED_HOST, head.headers.get(HOST)?.clone());
         headers.insert(X_FORWARDED_FOR, HeaderValue::try_from(client.to_string()).ok()?);

@@ -5,17 +5,20 @@ use std::collections::BTreeMap;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use swarm_spec::route::middleware::check_header_name;
 
+use super::error::StepError;
+
 /// Headers to set, or to remove if they have no value.
 pub struct HeaderChanges(Vec<(HeaderName, Option<HeaderValue>)>);
 
 impl HeaderChanges {
-    pub fn new(spec: &BTreeMap<String, String>) -> Result<Self, String> {
-        let changes = spec.iter().map(|(name, value)| {
+    pub(super) fn new(spec: &BTreeMap<String, String>) -> Result<Self, StepError> {
+        let mut changes = Vec::new();
+        for (name, value) in spec {
             let value = HeaderValue::from_bytes(value.as_bytes())
-                .map_err(|_| format!("the value of {name} is invalid"))?;
-            Ok((parse_name(name)?, Some(value).filter(|value| !value.is_empty())))
-        });
-        changes.collect::<Result<_, String>>().map(Self)
+                .map_err(|_| StepError::HeaderValue { name: name.clone() })?;
+            changes.push((parse_name(name)?, (!value.is_empty()).then_some(value)));
+        }
+        Ok(Self(changes))
     }
 
     pub fn apply(&self, headers: &mut HeaderMap) {
@@ -29,9 +32,9 @@ impl HeaderChanges {
 }
 
 /// Parses the name of a header that middleware may change.
-pub fn parse_name(name: &str) -> Result<HeaderName, String> {
-    check_header_name(name)?;
-    HeaderName::from_bytes(name.as_bytes()).map_err(|_| format!("invalid name {name:?}"))
+pub(super) fn parse_name(name: &str) -> Result<HeaderName, StepError> {
+    check_header_name(name).map_err(|error| StepError::Spec(error.into()))?;
+    HeaderName::from_bytes(name.as_bytes()).map_err(|_| StepError::HeaderName(name.to_owned()))
 }
 
 /// Removes the header `name` and its aliases. CGI, WSGI and PHP map `Remote-User`, `Remote_User` and `Remote.User` to the
@@ -44,10 +47,15 @@ pub fn remove(headers: &mut HeaderMap, name: &HeaderName) {
     }
 }
 
+/// Returns whether two names differ only in their punctuation.
 fn is_alias(first: &HeaderName, second: &HeaderName) -> bool {
-    let (first, second) = (first.as_str(), second.as_str());
-    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    first.len() == second.len() && first.bytes().map(fold).eq(second.bytes().map(fold))
+    let first = first.as_str().bytes().map(fold_punctuation);
+    let second = second.as_str().bytes().map(fold_punctuation);
+    first.len() == second.len() && first.eq(second)
+}
+
+fn fold_punctuation(byte: u8) -> u8 {
+    if byte.is_ascii_alphanumeric() { byte } else { b'-' }
 }
 
 /// Returns the elements of all comma-separated lists in the headers `name`.

@@ -13,6 +13,7 @@ use swarm_api::{HttpRateLimit, HttpRoute, time};
 use swarm_spec::route::middleware::DEFAULT_RATE_PERIOD;
 use swarm_throttle::{Rate, RateLimiter};
 
+use super::error::StepError;
 use crate::body::Body;
 use crate::response;
 
@@ -45,16 +46,20 @@ impl Default for Buckets {
 
 impl Buckets {
     /// Compiles the rate limit of a route.
-    pub fn limit(
+    pub(super) fn limit(
         &self,
         service_id: &str,
         route: &HttpRoute,
         spec: &HttpRateLimit,
-    ) -> Result<RateLimit, String> {
+    ) -> Result<RateLimit, StepError> {
         let period = time::to_std_or(spec.period.as_ref(), DEFAULT_RATE_PERIOD);
-        let interval = period.checked_div(spec.requests).filter(|_| !period.is_zero());
-        let interval = interval.ok_or("the number of requests and the period must not be 0")?;
+        if spec.requests == 0 || period.is_zero() {
+            return Err(StepError::ZeroRate);
+        }
+
+        let interval = period / spec.requests;
         let burst = if spec.burst == 0 { spec.requests } else { spec.burst };
+
         let matcher = (&route.host, &route.path, route.path_match, &route.headers);
         let id = self.hasher.hash_one((service_id, matcher, interval, burst));
         Ok(RateLimit { id, rate: Rate { burst, interval } })
@@ -64,6 +69,7 @@ impl Buckets {
     pub fn check(&self, limit: RateLimit, address: IpAddr) -> Option<Response<Body>> {
         let delay = self.take(limit, address).err()?;
         let seconds = delay.as_secs().saturating_add(u64::from(delay.subsec_nanos() > 0));
+
         let mut response = response::error(StatusCode::TOO_MANY_REQUESTS);
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
         Some(response)

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::error::StepError;
 use crate::body::Body;
 use crate::client::Scheme;
 use crate::response;
@@ -68,16 +69,26 @@ struct Redirect {
 }
 
 impl Redirects {
-    pub fn new(specs: &[HttpRedirect]) -> Result<Self, String> {
-        let redirects = specs.iter().map(|spec| {
-            let pattern = (!spec.pattern.is_empty()).then(|| compile_pattern(&spec.pattern));
-            let (location, is_permanent) = (spec.location.clone(), spec.permanent);
-            Ok(Redirect { pattern: pattern.transpose()?, location, is_permanent })
-        });
-        let list: Arc<[Redirect]> = redirects.collect::<Result<_, String>>()?;
-        let work = list.iter().flat_map(|redirect| &redirect.pattern).map(work_per_byte);
-        let work_per_byte = work.sum::<Result<usize, String>>()?;
-        Ok(Self { list, work_per_byte })
+    pub(super) fn new(specs: &[HttpRedirect]) -> Result<Self, StepError> {
+        let mut list = Vec::new();
+        for spec in specs {
+            let pattern = match spec.pattern.as_str() {
+                "" => None,
+                text => Some(compile_pattern(text).map_err(|error| StepError::Spec(error.into()))?),
+            };
+            list.push(Redirect {
+                pattern,
+                location: spec.location.clone(),
+                is_permanent: spec.permanent,
+            });
+        }
+
+        let mut total_work = 0;
+        for pattern in list.iter().flat_map(|redirect| &redirect.pattern) {
+            total_work += work_per_byte(pattern)?;
+        }
+
+        Ok(Self { list: list.into(), work_per_byte: total_work })
     }
 
     /// Returns the response of the first redirect that matches and does not lead to the requested URL.
@@ -90,11 +101,13 @@ impl Redirects {
         if self.list.is_empty() {
             return None;
         }
+
         let host = head.headers.get(HOST).map_or(&[][..], HeaderValue::as_bytes);
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes();
         let url = [scheme.as_str().as_bytes(), b"://", host, target].concat();
-        let (work, target_start) =
-            (self.work_per_byte.saturating_mul(url.len()), url.len() - target.len());
+        let target_start = url.len() - target.len();
+
+        let work = self.work_per_byte.saturating_mul(url.len());
         let found = if work <= MAX_INLINE_WORK {
             find(&self.list, &url, target_start)
         } else if work <= MAX_WORK {
@@ -106,17 +119,18 @@ impl Redirects {
         } else {
             return Some(response::error(StatusCode::URI_TOO_LONG));
         };
+
         found.map(|(index, location)| self.list[index].respond(head, &location))
     }
 }
 
 /// In the worst case, a search visits every state for each byte, and copies the capture groups each time.
-fn work_per_byte(pattern: &Regex) -> Result<usize, String> {
+fn work_per_byte(pattern: &Regex) -> Result<usize, StepError> {
     let nfa = NFA::compiler()
         .syntax(syntax::Config::new().unicode(false).utf8(false))
         .configure(thompson::Config::new().utf8(false))
         .build(pattern.as_str())
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| StepError::Automaton(Box::new(error)))?;
     Ok(nfa.states().len() * pattern.captures_len().div_ceil(GROUPS_PER_STEP))
 }
 
@@ -130,14 +144,17 @@ fn find(list: &[Redirect], url: &[u8], target_start: usize) -> Option<(usize, Ve
 }
 
 impl Redirect {
+    /// Returns the location if the redirect matches `url`, whose path and query are `target`.
     fn location(&self, url: &[u8], target: &[u8]) -> Option<Vec<u8>> {
         let template = self.location.as_bytes();
         let Some(pattern) = &self.pattern else {
+            // A location without a path, such as `https://example.com`, keeps the requested one.
             let rest = self.location.split_once("://").map(|(_, rest)| rest);
             let is_origin = rest.is_some_and(|rest| !rest.contains(['/', '?', '#']));
             let keeps_target = is_origin && !template.starts_with(b"/");
             return Some(if keeps_target { [template, target].concat() } else { template.into() });
         };
+
         let mut location = Vec::new();
         pattern.captures(url)?.expand(template, &mut location);
         if template.starts_with(b"/") && !template.starts_with(b"//") {
@@ -152,6 +169,7 @@ impl Redirect {
         if location.len() > MAX_LOCATION_BYTES {
             return response::error(StatusCode::URI_TOO_LONG);
         }
+
         // After 301 and 302, clients may change the method to GET.
         let keeps_method = head.method != Method::GET && head.method != Method::HEAD;
         let status = match (self.is_permanent, keeps_method) {
@@ -160,6 +178,7 @@ impl Redirect {
             (false, false) => StatusCode::FOUND,
             (false, true) => StatusCode::TEMPORARY_REDIRECT,
         };
+
         match HeaderValue::from_bytes(location) {
             Ok(location) => response::redirect(status, location),
             Err(_) => response::error(StatusCode::BAD_REQUEST),

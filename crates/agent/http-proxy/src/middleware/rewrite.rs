@@ -16,9 +16,9 @@ pub struct Rewrite {
 
 impl Rewrite {
     pub fn new(strip_prefixes: &[String], add_prefix: &str) -> Self {
-        let trim = |prefix: &str| prefix.trim_end_matches('/').to_owned();
-        let strip_prefixes = strip_prefixes.iter().map(|prefix| trim(prefix)).collect();
-        Self { strip_prefixes, add_prefix: trim(add_prefix) }
+        let strip_prefixes =
+            strip_prefixes.iter().map(|prefix| prefix.trim_end_matches('/').to_owned()).collect();
+        Self { strip_prefixes, add_prefix: add_prefix.trim_end_matches('/').to_owned() }
     }
 
     /// Changes the path of `request`. Returns `None` if the request must be rejected.
@@ -28,17 +28,22 @@ impl Rewrite {
         if stripped.is_none() && self.add_prefix.is_empty() {
             return Some(());
         }
+
         let rest = stripped.map_or(path, |(_, rest)| rest);
         if has_parent_segment(rest) {
             return None;
         }
+
         let mut target =
             [self.add_prefix.as_str(), if rest.is_empty() { "/" } else { rest }].concat();
         if let Some(query) = request.uri().query() {
             target.extend(["?", query]);
         }
-        let prefix = stripped.map(|(prefix, _)| prefix).filter(|prefix| !prefix.is_empty());
-        let prefix = prefix.map(HeaderValue::from_str).transpose().ok()?;
+        let prefix = match stripped {
+            Some((prefix, _)) if !prefix.is_empty() => Some(HeaderValue::from_str(prefix).ok()?),
+            _ => None,
+        };
+
         *request.uri_mut() = Uri::try_from(target).ok()?;
         if let Some(prefix) = prefix {
             headers::remove(request.headers_mut(), &X_FORWARDED_PREFIX);

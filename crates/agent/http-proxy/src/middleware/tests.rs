@@ -44,7 +44,7 @@ fn route(change: impl FnOnce(&mut HttpMiddleware)) -> HttpRoute {
 
 fn compile(change: impl FnOnce(&mut HttpMiddleware)) -> Arc<Chain> {
     let compiled = Chains::default().compile("web", &route(change));
-    assert_eq!(compiled.error, None);
+    assert!(compiled.error.is_none(), "{:?}", compiled.error);
     compiled.chain.unwrap()
 }
 

@@ -54,8 +54,11 @@ impl Control {
     /// Serves each connection on its own thread. Only root can connect. Never returns.
     pub fn accept(self: Arc<Self>, listener: &UnixListener) {
         for stream in listener.incoming() {
-            let (control, thread) = (self.clone(), thread::Builder::new().name("daemon".into()));
-            if let Err(error) = stream.and_then(|s| thread.spawn(move || control.serve(s))) {
+            let control = self.clone();
+            let spawned = stream.and_then(|stream| {
+                thread::Builder::new().name("daemon".into()).spawn(move || control.serve(stream))
+            });
+            if let Err(error) = spawned {
                 tracing::debug!(%error, "failed to accept a control connection");
                 thread::sleep(ACCEPT_RETRY_DELAY);
             }
@@ -101,12 +104,14 @@ impl Control {
             if matches!(request, Request::SetWakeSocket) {
                 *self.supervisor.lock() = Some(stream.try_clone()?);
             }
+
             let listener = match &request {
                 Request::Listener(scheme) => {
                     self.listeners.lock().get(scheme).map(TcpListener::try_clone).transpose()?
                 }
                 _ => None,
             };
+
             let response = self.handle(request, fds.pop()).unwrap_or_else(|error| Response {
                 error: Some(error.to_string()),
                 ..Response::default()
@@ -118,6 +123,7 @@ impl Control {
     fn handle(&self, request: Request, fd: Option<OwnedFd>) -> io::Result<Response> {
         let fd = fd.ok_or_else(|| io::Error::other("the request has no file descriptor"));
         let mut response = Response::default();
+
         match request {
             Request::Status => {
                 let is_retiring = self.retiring.is_cancelled();
@@ -151,6 +157,7 @@ impl Control {
         if self.retiring.is_cancelled() {
             return Err(io::Error::other("swarmd-proxy is shutting down"));
         }
+
         self.proxy.serve(listener.try_clone()?, scheme)?;
         listeners.insert(scheme, listener);
         Ok(())

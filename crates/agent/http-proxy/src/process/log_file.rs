@@ -38,11 +38,13 @@ impl LogFile {
             {
                 batch.extend([line.as_str(), "\n"]);
             }
+
             let result = self.append(&batch);
             if !is_failing && let Err(error) = &result {
                 tracing::warn!(%error, "failed to write the access log");
             }
             is_failing = result.is_err();
+
             if batch.len() < MAX_BATCH_BYTES {
                 std::thread::sleep(BATCH_INTERVAL);
             }
@@ -55,10 +57,16 @@ impl LogFile {
         if fs::metadata(&current).is_ok_and(|metadata| metadata.len() >= self.max_bytes) {
             fs::rename(&current, previous)?;
         }
+
         let mut file = OpenOptions::new().create(true).append(true).mode(0o600).open(current)?;
         let len = file.metadata()?.len();
-        // A full disk must not leave part of a line.
-        file.write_all(batch.as_bytes()).inspect_err(|_| drop(file.set_len(len)))
+
+        // If the disk is full, the write may end in the middle of a line.
+        let result = file.write_all(batch.as_bytes());
+        if result.is_err() {
+            let _ = file.set_len(len);
+        }
+        result
     }
 }
 

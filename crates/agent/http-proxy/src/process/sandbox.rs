@@ -23,11 +23,14 @@ pub(super) fn enter(log_dir: &Path) -> io::Result<()> {
     setns(io::stdin(), CloneFlags::CLONE_NEWNET)?;
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     raise_descriptor_limit()?;
+
     // Reads the CPU quota while the cgroup files are accessible.
     crate::worker::count();
+
     fs::create_dir_all(log_dir)?;
     chown(log_dir, Some(USER_ID), Some(USER_ID))?;
     fs::set_permissions(log_dir, Permissions::from_mode(0o700))?;
+
     let logs = Directory {
         host_path: log_dir.to_owned(),
         subdirectory: PathBuf::new(),

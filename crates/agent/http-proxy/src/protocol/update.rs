@@ -43,8 +43,10 @@ pub struct Update {
 impl ConfigItems {
     /// Returns the parts that turn `old`, or an unknown configuration, into this one. Empty if nothing has changed.
     pub fn updates_from(&self, old: Option<&Self>) -> Vec<Update> {
+        let mut parts = Vec::new();
         let mut part = Update { replace: old.is_none(), ..Update::default() };
-        let (mut parts, mut size) = (Vec::new(), 0);
+        let mut size = 0;
+
         for change in self.changes_from(old.unwrap_or(&Self::default())) {
             if size > MAX_PART_BYTES {
                 parts.push(std::mem::take(&mut part));
@@ -53,6 +55,7 @@ impl ConfigItems {
             size += change.len();
             part.changes.push(change);
         }
+
         if part.replace || !part.changes.is_empty() {
             parts.push(Update { is_last: true, ..part });
         }
@@ -60,9 +63,13 @@ impl ConfigItems {
     }
 
     fn changes_from(&self, old: &Self) -> Vec<String> {
-        let settings = self.settings.iter().filter(|_| self.settings != old.settings);
-        let settings = settings.map(|settings| Item::HttpSettings((**settings).clone()));
-        let mut changes: Vec<String> = settings.map(|item| change(Action::Update, item)).collect();
+        let mut changes = Vec::new();
+        if let Some(settings) = &self.settings
+            && self.settings != old.settings
+        {
+            changes.push(change(Action::Update, Item::HttpSettings(HttpSettings::clone(settings))));
+        }
+
         add_changes(&mut changes, &old.services, &self.services, Item::HttpService);
         add_changes(&mut changes, &old.certificates, &self.certificates, Item::Certificate);
         add_changes(&mut changes, &old.challenges, &self.challenges, Item::Challenge);
@@ -76,12 +83,13 @@ fn add_changes<T: Clone + PartialEq>(
     new: &BTreeMap<String, Arc<T>>,
     to_item: fn(T) -> Item,
 ) {
-    let is_known = |id: &String, value: &Arc<T>| {
-        old.get(id).is_some_and(|known| Arc::ptr_eq(known, value) || known == value)
-    };
-    for (_, value) in new.iter().filter(|(id, value)| !is_known(id, value)) {
-        changes.push(change(Action::Update, to_item(T::clone(value))));
+    for (id, value) in new {
+        let is_known = old.get(id).is_some_and(|known| Arc::ptr_eq(known, value) || known == value);
+        if !is_known {
+            changes.push(change(Action::Update, to_item(T::clone(value))));
+        }
     }
+
     for (_, value) in old.iter().filter(|(id, _)| !new.contains_key(*id)) {
         changes.push(change(Action::Remove, to_item(T::clone(value))));
     }
@@ -98,19 +106,20 @@ impl Update {
         if self.replace {
             *config = Config::default();
         }
+
         for text in &self.changes {
             let change: AssignmentChange = decode(text)?;
             let action = change.action();
             match change.assignment.and_then(|assignment| assignment.item) {
                 Some(Item::HttpSettings(settings)) => config.settings = settings,
-                Some(Item::HttpService(s)) => {
-                    edit(&mut config.services, action, s, |s| s.service_id.as_str());
+                Some(Item::HttpService(service)) => {
+                    edit(&mut config.services, action, service, |item| item.service_id.as_str());
                 }
-                Some(Item::Certificate(c)) => {
-                    edit(&mut config.certificates, action, c, |c| c.id.as_str());
+                Some(Item::Certificate(certificate)) => {
+                    edit(&mut config.certificates, action, certificate, |item| item.id.as_str());
                 }
-                Some(Item::Challenge(c)) => {
-                    edit(&mut config.challenges, action, c, |c| c.id.as_str());
+                Some(Item::Challenge(challenge)) => {
+                    edit(&mut config.challenges, action, challenge, |item| item.id.as_str());
                 }
                 // An item of a newer release, for a process that is about to be replaced.
                 _ => {}

@@ -30,24 +30,27 @@ impl TrustedProxies {
 /// other punctuation.
 pub fn is_forwarding_header(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
-    let starts_with = |prefix: &[u8]| {
-        let is_same = |(actual, expected): (&u8, &u8)| {
-            actual == expected || (*expected == b'-' && !actual.is_ascii_alphanumeric())
-        };
-        name.len() >= prefix.len() && name.iter().zip(prefix).all(is_same)
-    };
     name == b"forwarded"
-        || starts_with(b"x-forwarded")
-        || (name.len() == "x-real-ip".len() && starts_with(b"x-real-ip"))
+        || starts_with_spelling(name, b"x-forwarded")
+        || (name.len() == "x-real-ip".len() && starts_with_spelling(name, b"x-real-ip"))
+}
+
+/// Returns whether `name` starts with `prefix`, in which `-` stands for any punctuation.
+fn starts_with_spelling(name: &[u8], prefix: &[u8]) -> bool {
+    name.len() >= prefix.len()
+        && name.iter().zip(prefix).all(|(actual, expected)| {
+            actual == expected || (*expected == b'-' && !actual.is_ascii_alphanumeric())
+        })
 }
 
 /// Returns whether a header must be removed from a request.
 fn is_spoofable(name: &HeaderName, is_trusted: bool) -> bool {
     if is_forwarding_header(name) {
         // A trusted proxy replaces the standard spellings, but forwards the others from its clients.
-        let is_standard = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-        return !is_trusted || !name.as_str().bytes().all(is_standard);
+        return !is_trusted
+            || !name.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     }
+
     // CGI programs read `Proxy` as their HTTP_PROXY variable. Some frameworks use the other two instead of the request's path.
     let is_misused = matches!(
         name.as_str(),
@@ -74,8 +77,10 @@ impl Forwarding {
             IpAddr::V4(address) => address.to_string(),
             IpAddr::V6(address) => format!("\"[{address}]\""),
         };
-        let (authority, scheme) = (host.header.to_str().ok()?, peer.scheme.as_str());
+        let authority = host.header.to_str().ok()?;
+        let scheme = peer.scheme.as_str();
         let forwarded = format!("for={node};host=\"{authority}\";proto={scheme}");
+
         Some(Self {
             peer,
             address: HeaderValue::try_from(peer.address.to_string()).ok()?,
@@ -92,10 +97,12 @@ impl Forwarding {
         for name in spoofable.cloned().collect::<Vec<_>>() {
             headers.remove(name);
         }
+
         headers.reserve(6);
         if is_trusted {
             return self.extend(headers, trusted);
         }
+
         headers.insert(X_FORWARDED_FOR, self.address.clone());
         headers.insert(X_FORWARDED_HOST, self.host.clone());
         headers.insert(X_FORWARDED_PORT, self.port.clone());
@@ -105,15 +112,19 @@ impl Forwarding {
         self.peer
     }
 
+    /// Adds the peer, a trusted proxy, to the headers that it has sent. Returns its client.
     fn extend(&self, headers: &mut HeaderMap, trusted: &TrustedProxies) -> ClientInfo {
         let address = reported_address(headers, trusted).unwrap_or(self.peer.address);
         let scheme = reported_scheme(headers).unwrap_or(self.peer.scheme);
+
         append_element(headers, X_FORWARDED_FOR, &self.address);
         append_element(headers, FORWARDED, &self.forwarded);
         headers.entry(X_FORWARDED_HOST).or_insert_with(|| self.host.clone());
+
         let has_default_port = self.port == HeaderValue::from(self.peer.scheme.default_port());
         let port = if has_default_port { scheme.default_port().into() } else { self.port.clone() };
         headers.entry(X_FORWARDED_PORT).or_insert(port);
+
         headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(scheme.as_str()));
         let real_ip = HeaderValue::try_from(address.to_string());
         headers.insert(X_REAL_IP, real_ip.unwrap_or_else(|_| self.address.clone()));
@@ -125,6 +136,7 @@ impl Forwarding {
 fn reported_address(headers: &HeaderMap, trusted: &TrustedProxies) -> Option<IpAddr> {
     let values = headers.get_all(X_FORWARDED_FOR).into_iter().rev();
     let elements = values.flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','));
+
     let mut client = None;
     for address in elements.map_while(parse_address) {
         client = Some(address);
@@ -138,8 +150,11 @@ fn reported_address(headers: &HeaderMap, trusted: &TrustedProxies) -> Option<IpA
 /// Parses an address. Some load balancers add the port.
 fn parse_address(element: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(element).ok()?.trim();
-    let address = text.parse::<IpAddr>().or_else(|_| text.parse::<SocketAddr>().map(|a| a.ip()));
-    Some(address.ok()?.to_canonical())
+    let address = match text.parse::<IpAddr>() {
+        Ok(address) => address,
+        Err(_) => text.parse::<SocketAddr>().ok()?.ip(),
+    };
+    Some(address.to_canonical())
 }
 
 fn reported_scheme(headers: &HeaderMap) -> Option<Scheme> {

@@ -37,6 +37,7 @@ pub fn remove(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {
         return;
     }
+
     let listed = elements(headers, CONNECTION)
         .filter(|element| !element.eq_ignore_ascii_case(b"keep-alive"))
         .filter_map(|element| HeaderName::from_bytes(element).ok())
@@ -45,6 +46,7 @@ pub fn remove(headers: &mut HeaderMap) {
     for name in listed.collect::<Vec<_>>() {
         headers.remove(name);
     }
+
     while let Some(name) = headers.keys().find(|name| is_hop_by_hop(name)).cloned() {
         headers.remove(name);
     }
@@ -55,13 +57,16 @@ pub fn remove_from_request(headers: &mut HeaderMap, version: Version) -> Result<
     if !headers.keys().any(is_hop_by_hop) {
         return Ok(());
     }
+
     // hyper has verified that the last coding is `chunked`, and decodes only that one.
     if elements(headers, TRANSFER_ENCODING).count() > 1 {
         return Err(StatusCode::NOT_IMPLEMENTED);
     }
+
     let accepts_trailers = has_element(headers, TE, "trailers");
     let is_upgrade = version == Version::HTTP_11 && has_element(headers, CONNECTION, "upgrade");
-    let upgrade = headers.get(UPGRADE).filter(|_| is_upgrade).cloned();
+    let upgrade = if is_upgrade { headers.get(UPGRADE).cloned() } else { None };
+
     remove(headers);
     if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));

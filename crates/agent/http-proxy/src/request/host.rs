@@ -33,10 +33,12 @@ impl Host {
                 (parse_name(name)?, port)
             }
         };
+
         let port = match port {
             "" | ":" => None,
             _ => Some(parse_port(port.strip_prefix(':')?)?),
         };
+
         let header = HeaderValue::try_from(format_authority(&name, port)).ok()?;
         Some(Self { name, port, header })
     }
@@ -53,14 +55,18 @@ pub fn format_authority(name: &str, port: Option<u16>) -> String {
 
 fn parse_name(name: &str) -> Option<String> {
     let name = name.strip_suffix('.').unwrap_or(name);
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    let is_label = |label: &str| !label.is_empty() && label.bytes().all(is_allowed);
-    (name.len() <= MAX_NAME_BYTES && name.split('.').all(is_label))
-        .then(|| name.to_ascii_lowercase())
+    let is_valid = name.len() <= MAX_NAME_BYTES && name.split('.').all(is_label);
+    is_valid.then(|| name.to_ascii_lowercase())
+}
+
+fn is_label(label: &str) -> bool {
+    !label.is_empty()
+        && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 fn parse_port(digits: &str) -> Option<u16> {
-    digits.parse().ok().filter(|_| !digits.starts_with('+'))
+    // `str::parse` would accept a sign.
+    if digits.starts_with('+') { None } else { digits.parse().ok() }
 }
 
 #[cfg(test)]

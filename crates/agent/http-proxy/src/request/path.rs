@@ -18,6 +18,7 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, InvalidPath> {
     if is_plain(path.as_bytes()) {
         return Ok(Cow::Borrowed(path));
     }
+
     let normalized = resolve_segments(&normalize_escapes(path)?);
     if conceals_dot_segment(&normalized) {
         return Err(InvalidPath);
@@ -25,12 +26,17 @@ pub fn normalize(path: &str) -> Result<Cow<'_, str>, InvalidPath> {
     Ok(if normalized == path { Cow::Borrowed(path) } else { Cow::Owned(normalized) })
 }
 
+/// Returns whether `path` is certainly in normalized form.
 fn is_plain(path: &[u8]) -> bool {
-    let mut previous = 0;
-    path.iter().all(|&byte| {
-        let follows_slash = std::mem::replace(&mut previous, byte) == b'/';
-        !(matches!(byte, b'%' | b'\\' | b';') || (follows_slash && matches!(byte, b'/' | b'.')))
-    })
+    let mut follows_slash = false;
+    for &byte in path {
+        match byte {
+            b'%' | b'\\' | b';' => return false,
+            b'/' | b'.' if follows_slash => return false,
+            _ => follows_slash = byte == b'/',
+        }
+    }
+    true
 }
 
 fn normalize_escapes(path: &str) -> Result<String, InvalidPath> {
@@ -75,6 +81,7 @@ fn resolve_segments(path: &str) -> String {
             output.push_str(segment);
         }
     }
+
     if is_directory {
         output.push('/');
     }
@@ -86,18 +93,23 @@ fn conceals_dot_segment(path: &str) -> bool {
     if !has_disputed_character(path) {
         return false;
     }
+
     let decoded = path.replace("%2F", "/").replace("%5C", "/").replace("%3B", ";");
     decoded.split('/').any(|segment| matches!(without_parameters(segment), "." | ".."))
 }
 
 /// Returns whether a normalized path contains a character that only some servers treat as a delimiter.
 fn has_disputed_character(path: &str) -> bool {
-    let is_disputed = |rest: &str| matches!(rest.get(..2), Some("2F" | "5C" | "3B"));
-    path.contains(';') || path.split('%').skip(1).any(is_disputed)
+    path.contains(';')
+        || path.split('%').skip(1).any(|escape| matches!(escape.get(..2), Some("2F" | "5C" | "3B")))
 }
 
 fn without_parameters(segment: &str) -> &str {
     segment.split_once(';').map_or(segment, |(name, _)| name)
+}
+
+fn remove_parameters(path: &str) -> String {
+    path.split('/').map(without_parameters).collect::<Vec<_>>().join("/")
 }
 
 /// Returns the other paths that a server may derive from a normalized path, by decoding `%2F` or `%5C` to a slash, and by
@@ -106,14 +118,14 @@ pub fn interpretations(path: &str) -> Vec<String> {
     if !has_disputed_character(path) {
         return Vec::new();
     }
-    let remove_parameters =
-        |path: &str| path.split('/').map(without_parameters).collect::<Vec<_>>().join("/");
-    let steps: [&dyn Fn(&str) -> String; 4] = [
-        &remove_parameters,
-        &|path: &str| path.replace("%2F", "/"),
-        &|path: &str| path.replace("%5C", "/"),
-        &|path: &str| remove_parameters(&path.replace("%3B", ";")),
+
+    let steps: [fn(&str) -> String; 4] = [
+        remove_parameters,
+        |path| path.replace("%2F", "/"),
+        |path| path.replace("%5C", "/"),
+        |path| remove_parameters(&path.replace("%3B", ";")),
     ];
+
     // Each step is optional, so there are at most 16 results.
     let mut paths = vec![path.to_owned()];
     for step in steps {
@@ -124,6 +136,7 @@ pub fn interpretations(path: &str) -> Vec<String> {
             }
         }
     }
+
     paths.iter().skip(1).map(|path| resolve_segments(path)).collect()
 }
 
@@ -134,6 +147,7 @@ pub fn comparable(path: &str) -> Cow<'_, [u8]> {
     if !rest.contains(&b'%') {
         return Cow::Borrowed(rest);
     }
+
     let mut output = Vec::with_capacity(rest.len());
     while let [first, tail @ ..] = rest {
         let decoded = match rest {

@@ -32,13 +32,16 @@ pub async fn run(
 ) {
     // This fails if the client has already reset the connection.
     let Ok((stream, local_address)) = register(stream) else { return };
+
     let socket = Socket::new(stream, permit.activity.busy_flag());
     let quota = Quota::new(server.usage.clone(), (!is_trusted).then(|| address_key(peer.address)));
     let context = ConnectionContext { server, socket, peer, is_trusted, quota, local_address };
     let context = Arc::new(context);
+
     let (close, closed) = oneshot::channel();
     let stream = ClientStream::new(context.socket.clone());
     let _task = AbortOnDropHandle::new(tokio::spawn(serve(context.clone(), stream, closed)));
+
     let completion = async {
         context.socket.released().await;
         Box::pin(context.socket.clone().linger()).await;
@@ -58,25 +61,32 @@ fn register(stream: std::net::TcpStream) -> io::Result<(TcpStream, SocketAddr)> 
 
 /// Signals `close` when the connection should end, and returns when it must be aborted.
 async fn enforce_timeouts(context: &ConnectionContext, close: oneshot::Sender<()>) {
-    let (limits, shutdown) = (&context.server.limits, &context.server.shutdown);
+    let limits = &context.server.limits;
+    let shutdown = &context.server.shutdown;
     let mut watchdog = Watchdog::new(Instant::now());
     let mut close = Some(close);
+
     loop {
         if shutdown.is_cancelled() {
             tokio::time::sleep(limits.check_interval.min(SHUTDOWN_CHECK_INTERVAL)).await;
         } else {
             let _ = tokio::time::timeout(limits.check_interval, shutdown.cancelled()).await;
         }
+
         let activity = context.socket.update(|activity| {
+            // A connection that has exceeded the limit keeps its count, and so remains over it.
             if activity.cancellations <= limits.cancellations {
                 activity.cancellations = 0;
             }
             *activity
         });
+
         match watchdog.check(&activity, limits, shutdown.is_cancelled(), Instant::now()) {
             Verdict::Keep => {}
             Verdict::Close => {
-                let _ = close.take().map(|close| close.send(()));
+                if let Some(close) = close.take() {
+                    let _ = close.send(());
+                }
             }
             Verdict::Abort => return,
         }
@@ -94,6 +104,7 @@ async fn serve(
         negotiated = Box::pin(handshake::negotiate(&context, stream)) => negotiated,
         _ = &mut close => Err(io::ErrorKind::TimedOut.into()),
     };
+
     match negotiated {
         Ok(Negotiated::Http1(session)) => {
             Box::pin(protocol::serve_http1(context, session, close)).await;

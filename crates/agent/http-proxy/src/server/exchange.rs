@@ -41,17 +41,20 @@ impl HttpConnection {
         let server = &self.context.server;
         let is_http2 = request.version() == Version::HTTP_2;
         let is_head = request.method() == Method::HEAD;
+
         let (mut exchange, admission) = Exchange::start(self.context.clone());
         let mut response = match admission {
             Ok(()) => server.handler.handle(&self.peer, request.map(Body::from)).await,
             Err(status) => server.handler.reject(status),
         };
         exchange.has_response = true;
+
         // hyper omits the body only for HTTP/1.1.
         if is_http2 && is_head {
             *response.body_mut() = Body::empty();
         }
         exchange.set_blocked(!response.body().is_end_stream());
+
         *response.version_mut() = Version::HTTP_11;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             // The tunnel counts as a request until the connection ends.
@@ -65,6 +68,7 @@ impl HttpConnection {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
         }
+
         Ok(response.map(|body| ResponseBody { body, exchange: Arc::new(exchange) }))
     }
 }
@@ -85,6 +89,7 @@ impl Exchange {
             activity.progress += 1;
             *activity
         });
+
         let limits = &context.server.limits;
         let needs_stream = activity.is_http2 && activity.requests > 1;
         let admission = if activity.cancellations > limits.cancellations {
@@ -94,8 +99,11 @@ impl Exchange {
         } else {
             Ok(())
         };
+
         let holds_stream = needs_stream && admission.is_ok();
-        (Self { context, holds_stream, has_response: false, is_blocked: false.into() }, admission)
+        let exchange =
+            Self { context, holds_stream, has_response: false, is_blocked: false.into() };
+        (exchange, admission)
     }
 
     /// Records whether the response waits for the client to accept a frame.
@@ -188,6 +196,7 @@ impl http_body::Body for ResponseBody {
         let poll = Pin::new(&mut this.body).poll_frame(cx);
         // hyper polls again as soon as the client has accepted the frame.
         this.exchange.set_blocked(poll.is_ready());
+
         let Some(frame) = ready!(poll).transpose()? else { return Poll::Ready(None) };
         Poll::Ready(match frame.into_data() {
             Ok(data) => Some(Ok(Frame::data(Chunk::new(data, this.exchange.clone())?))),

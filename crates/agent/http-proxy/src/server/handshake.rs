@@ -77,6 +77,7 @@ async fn detect_version(mut stream: ClientStream) -> io::Result<Negotiated> {
     while received.len() < HTTP2_PREFACE.len() && HTTP2_PREFACE.starts_with(&received) {
         read_more(&mut stream, &mut received).await?;
     }
+
     let is_http2 = received.starts_with(HTTP2_PREFACE);
     stream.unread(received.freeze());
     let session = Session { transport: Box::new(stream), server_name: None };
@@ -89,6 +90,7 @@ async fn accept_tls(
 ) -> io::Result<Negotiated> {
     let (accepted, received, consumed) = read_hello(&mut stream).await?;
     let selection = select(context, &accepted.client_hello());
+
     let config = match selection {
         Selection::Terminate(config) => config,
         Selection::Passthrough(route) => {
@@ -100,8 +102,10 @@ async fn accept_tls(
             return Err(io::Error::other("no certificate for the server name"));
         }
     };
+
     stream.unread(received.slice(consumed..));
     let mut stream = StartHandshake::from_parts(accepted, stream).into_stream(config).await?;
+
     let tls = stream.get_ref().1;
     let server_name = tls.server_name().map(|name| name.trim_end_matches('.').to_owned());
     let is_http2 = tls.alpn_protocol() == Some(ALPN_HTTP2);
@@ -109,6 +113,7 @@ async fn accept_tls(
         stream.shutdown().await?;
         return Ok(Negotiated::Challenge);
     }
+
     let session = Session { transport: Box::new(stream), server_name };
     Ok(if is_http2 { Negotiated::Http2(session) } else { Negotiated::Http1(session) })
 }
@@ -122,6 +127,7 @@ async fn read_hello(stream: &mut ClientStream) -> io::Result<(Accepted, Bytes, u
         if consumed == received.len() {
             read_more(stream, &mut received).await?;
         }
+
         consumed += acceptor.read_tls(&mut &received[consumed..])?;
         match acceptor.accept() {
             Ok(Some(accepted)) => return Ok((accepted, received.freeze(), consumed)),
@@ -142,14 +148,19 @@ fn select(context: &ConnectionContext, hello: &ClientHello<'_>) -> Selection {
     let snapshot = context.server.handler.snapshot();
     let certificates = &snapshot.certificates;
     let name = hello.server_name().map(|name| name.trim_end_matches('.'));
+
     let is_challenge = hello.alpn().is_some_and(|mut names| names.any(|name| name == ALPN_ACME));
-    let challenge = name.filter(|_| is_challenge).and_then(|name| certificates.tls_challenge(name));
-    if let Some(config) = challenge {
+    if is_challenge
+        && let Some(name) = name
+        && let Some(config) = certificates.tls_challenge(name)
+    {
         return Selection::Terminate(config.clone());
     }
+
     if let Some(route) = snapshot.routes.find_passthrough(name.unwrap_or_default()) {
         return Selection::Passthrough(route.clone());
     }
+
     let config = match name {
         Some(name) => certificates.for_name(name),
         None => certificates.for_address(context.local_address.ip()),

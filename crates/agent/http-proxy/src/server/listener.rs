@@ -68,11 +68,13 @@ fn admit(server: &Arc<ServerContext>, stream: TcpStream, address: SocketAddr, sc
     } else {
         server.connections.acquire_unauthenticated(address_key(peer.address))
     };
+
     let worker = server.workers.iter().min_by_key(|(_, connections)| connections.len());
     let (Some(permit), Some((runtime, connections))) = (permit, worker) else {
         tracing::debug!(client = %peer.address, "connection limit reached");
         return;
     };
+
     // The worker registers the socket with its runtime.
     let Ok(stream) = stream.into_std() else { return };
     let connection = connection::run(server.clone(), stream, peer, is_trusted, permit);

@@ -37,15 +37,19 @@ pub async fn serve_http1(
         .max_buf_size(MAX_HEADER_BYTES)
         .serve_connection(TokioIo::new(session.transport), service)
         .with_upgrades();
+
     tokio::select! {
         biased;
         result = &mut connection => return log_failure(&context, result),
         _ = close => {}
     }
+
     if context.socket.update(|activity| activity.is_busy()) {
         Pin::new(&mut connection).graceful_shutdown();
         return log_failure(&context, connection.await);
     }
+
+    // No request is in progress. If the client has sent part of one, it has timed out.
     let Some(parts) = connection.into_parts() else { return };
     let mut transport = parts.io.into_inner();
     let response: &[u8] = if parts.read_buf.is_empty() { &[] } else { REQUEST_TIMEOUT };
@@ -72,11 +76,13 @@ pub async fn serve_http2(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .serve_connection(TokioIo::new(session.transport), service);
+
     tokio::select! {
         biased;
         result = &mut connection => return log_failure(&context, result),
         _ = close => {}
     }
+
     Pin::new(&mut connection).graceful_shutdown();
     log_failure(&context, connection.await);
 }

@@ -60,6 +60,7 @@ impl Socket {
     pub fn abort(&self) {
         let mut state = self.state.lock();
         state.is_aborted = true;
+
         // Both calls fail only if the connection is already closed.
         if state.activity.is_write_blocked {
             // Otherwise, the kernel would keep the unsent data after the socket is closed.
@@ -74,6 +75,7 @@ impl Socket {
         if self.state.lock().has_peer_closed {
             return;
         }
+
         let mut stream = ClientStream::new(self);
         if stream.shutdown().await.is_ok() {
             let mut sink = tokio::io::sink();
@@ -134,10 +136,12 @@ impl AsyncRead for ClientStream {
             buffer.put_slice(&this.unread.split_to(length));
             return Poll::Ready(Ok(()));
         }
+
         let mut state = this.socket.state.lock();
         if state.is_aborted {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
+
         let remaining = buffer.remaining();
         let result = ready!(Pin::new(&mut state.stream).poll_read(cx, buffer));
         if buffer.remaining() < remaining {

@@ -69,7 +69,9 @@ impl Quota {
         if !self.total.streams.try_add(1, limits.streams) {
             return Err(StatusCode::SERVICE_UNAVAILABLE);
         }
-        if self.client().is_some_and(|usage| !usage.streams.try_add(1, limits.streams_per_client)) {
+        if let Some(usage) = self.client()
+            && !usage.streams.try_add(1, limits.streams_per_client)
+        {
             self.total.streams.subtract(1);
             return Err(StatusCode::TOO_MANY_REQUESTS);
         }
@@ -105,8 +107,9 @@ impl Drop for Quota {
         let Some((address, _)) = self.client else { return };
         let mut clients = self.total.clients.lock();
         if let Entry::Occupied(mut entry) = clients.entry(address) {
-            entry.get_mut().0 -= 1;
-            if entry.get().0 == 0 {
+            let (connections, _) = entry.get_mut();
+            *connections -= 1;
+            if *connections == 0 {
                 entry.remove();
             }
         }

@@ -85,8 +85,10 @@ impl Watchdog {
     ) -> Verdict {
         let phase = activity.phase();
         if self.state != (phase, activity.progress) {
-            (self.state, self.since) = ((phase, activity.progress), now);
+            self.state = (phase, activity.progress);
+            self.since = now;
         }
+
         let timeout = match phase {
             Phase::Serving => Duration::MAX,
             Phase::Blocked => limits.send_timeout,
@@ -95,17 +97,21 @@ impl Watchdog {
             Phase::Idle if is_shutting_down => limits.shutdown_idle_timeout,
             Phase::Idle => limits.idle_timeout,
         };
+
         let has_expired = now.duration_since(self.since) >= timeout;
         if has_expired && (self.is_closing || phase == Phase::Blocked) {
             return Verdict::Abort;
         }
+
         // GOAWAY loses no request, so an HTTP/2 connection does not have to be idle.
         let must_go_away = activity.is_http2
             && (is_shutting_down || activity.cancellations > limits.cancellations);
         if self.is_closing || !(has_expired || must_go_away) {
             return Verdict::Keep;
         }
-        (self.is_closing, self.since) = (true, now);
+
+        self.is_closing = true;
+        self.since = now;
         Verdict::Close
     }
 }

@@ -31,8 +31,15 @@ impl Connection {
     pub fn new(mut client: Client<Request>, wake_socket: BorrowedFd<'_>) -> io::Result<Self> {
         let status = client.call(&Request::Status, &[])?.0.status;
         client.call(&Request::SetWakeSocket, &[wake_socket])?;
-        let (config_errors, ports) = (Vec::new(), HashMap::new());
-        Ok(Self { client, status, config: None, config_errors, may_be_draining: true, ports })
+
+        Ok(Self {
+            client,
+            status,
+            config: None,
+            config_errors: Vec::new(),
+            may_be_draining: true,
+            ports: HashMap::new(),
+        })
     }
 
     /// Connects to the process at `path`. Returns `None` and removes the socket if the process has exited or was hung.
@@ -53,7 +60,9 @@ impl Connection {
                 }
             }
         }
-        socket_dir::remove(path).map(|()| None)
+
+        socket_dir::remove(path)?;
+        Ok(None)
     }
 
     pub fn socket_path(&self) -> &Path {
@@ -71,6 +80,7 @@ impl Connection {
 
     /// Sends the difference from the process's configuration, and waits until it has taken effect.
     pub fn configure(&mut self, config: &ConfigItems) -> io::Result<()> {
+        // If a part fails, the configuration is unknown, and the next call sends all items.
         let updates = config.updates_from(self.config.take().as_ref());
         for update in updates {
             self.may_be_draining = true;
@@ -85,6 +95,7 @@ impl Connection {
         if !self.may_be_draining {
             return Ok(Vec::new());
         }
+
         let tasks = self.call(&Request::Draining)?.draining_tasks;
         self.may_be_draining = !tasks.is_empty();
         Ok(tasks)
@@ -105,9 +116,12 @@ impl Connection {
         if self.status.is_retiring {
             return Ok(None);
         }
+
         let (_, mut fds) = self.client.call(&Request::Listener(scheme), &[])?;
         let Some(socket) = fds.pop().map(TcpListener::from) else { return Ok(None) };
-        self.ports.extend(listener::port(&socket).map(|port| (scheme, port)));
+        if let Some(port) = listener::port(&socket) {
+            self.ports.insert(scheme, port);
+        }
         Ok(Some(socket))
     }
 

@@ -27,6 +27,7 @@ fn open_on(address: SocketAddr) -> Result<TcpListener, Errno> {
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
     sockopt::set_socket_reuseaddr(&socket, true)?;
+
     bind(&socket, &address)?;
     listen(&socket, BACKLOG)?;
     Ok(socket.into())

@@ -31,8 +31,10 @@ impl Backend {
     /// Registers a request to `port`. Returns `None` if the backend is closed.
     pub fn lease(&self, port: u16) -> Option<Lease> {
         let pool = self.pool(self.pools.local());
-        let lease = || Lease { pool: pool.clone(), port, outcome: None, waiting_since: None };
-        pool.acquire().then(lease)
+        if !pool.acquire() {
+            return None;
+        }
+        Some(Lease { pool: pool.clone(), port, outcome: None, waiting_since: None })
     }
 
     /// Returns the number of active requests of the current worker.
@@ -42,7 +44,9 @@ impl Backend {
 
     /// Rejects new requests, also from workers that still see the previous configuration, and closes idle connections.
     pub fn close(&self) {
-        self.pools.iter().for_each(|slot| self.pool(slot).close());
+        for slot in self.pools.iter() {
+            self.pool(slot).close();
+        }
     }
 
     /// Returns whether no request is active.
@@ -52,7 +56,9 @@ impl Backend {
 
     /// Adds the active requests and the counts since the previous call to `report`.
     pub fn report(&self, report: &mut HttpTraffic) {
-        self.pools.iter().filter_map(OnceLock::get).for_each(|pool| pool.report(report));
+        for pool in self.pools.iter().filter_map(OnceLock::get) {
+            pool.report(report);
+        }
     }
 
     fn pool<'a>(&self, slot: &'a OnceLock<Arc<Pool>>) -> &'a Arc<Pool> {
@@ -90,15 +96,17 @@ impl Lease {
             self.pool.record(outcome);
         }
     }
+
+    /// Returns the outcome of a request that its client has canceled after a long wait.
+    fn abandoned_outcome(&self) -> Option<Outcome> {
+        let waited = self.waiting_since?.elapsed();
+        (waited >= MIN_ABANDONED_LATENCY)
+            .then_some(Outcome { latency: Some(waited), failed: false })
+    }
 }
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let abandoned = || {
-            let waited = self.waiting_since?.elapsed();
-            (waited >= MIN_ABANDONED_LATENCY)
-                .then_some(Outcome { latency: Some(waited), failed: false })
-        };
-        self.pool.release(self.outcome.or_else(abandoned));
+        self.pool.release(self.outcome.or_else(|| self.abandoned_outcome()));
     }
 }

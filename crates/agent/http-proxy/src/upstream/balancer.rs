@@ -41,8 +41,9 @@ impl Balancer {
     /// Groups backends. A split has no effect while one of its sides has no backend.
     pub fn new(backends: Vec<Arc<Backend>>, split: Option<&TrafficSplit>) -> Self {
         let Some(split) = split else { return Self { stable: backends, ..Self::default() } };
-        let (canary, stable): (Vec<_>, Vec<_>) =
-            backends.into_iter().partition(|b| b.endpoint.version == split.spec_version);
+        let (canary, stable): (Vec<_>, Vec<_>) = backends
+            .into_iter()
+            .partition(|backend| backend.endpoint.version == split.spec_version);
         if stable.is_empty() || canary.is_empty() {
             return Self { stable: [stable, canary].concat(), ..Self::default() };
         }
@@ -64,11 +65,13 @@ impl Balancer {
         if let Some(backend) = token.and_then(|token| self.bound(token, port)) {
             return Some(backend);
         }
+
         if !self.canary.is_empty()
             && is_in_share(rotation.split.fetch_add(1, Ordering::Relaxed), self.percent)
         {
             return pick(&self.canary, rotation.canary.local(), |_| true);
         }
+
         let cursor = rotation.stable.local();
         pick(&self.stable, cursor, |backend| !backend.endpoint.health.is_ejected(port))
             .or_else(|| pick(&self.stable, cursor, |_| true))
@@ -82,17 +85,32 @@ impl Balancer {
         eligible: impl Fn(&Backend) -> bool,
     ) -> Option<&Backend> {
         let cursor = rotation.stable.local();
-        pick(&self.stable, cursor, |b| eligible(b) && !b.endpoint.health.is_ejected(port))
-            .or_else(|| pick(&self.canary, rotation.canary.local(), &eligible))
-            .or_else(|| pick(&self.stable, cursor, &eligible))
+        pick(&self.stable, cursor, |backend| {
+            eligible(backend) && !backend.endpoint.health.is_ejected(port)
+        })
+        .or_else(|| pick(&self.canary, rotation.canary.local(), &eligible))
+        .or_else(|| pick(&self.stable, cursor, &eligible))
     }
 
     /// Returns the backend of a session. Error responses do not end a session, but a share of zero does.
     fn bound(&self, token: Token, port: u16) -> Option<&Backend> {
-        let stable = self.stable.iter().filter(|_| self.percent < 100);
-        let stable = stable.filter(|backend| !backend.endpoint.health.is_unreachable(port));
-        let canary = self.canary.iter().filter(|_| self.percent > 0);
-        stable.chain(canary).map(|backend| &**backend).find(|b| b.endpoint.token == token)
+        if self.percent < 100 {
+            for backend in &self.stable {
+                if backend.endpoint.token == token && !backend.endpoint.health.is_unreachable(port)
+                {
+                    return Some(backend);
+                }
+            }
+        }
+
+        if self.percent > 0 {
+            return self
+                .canary
+                .iter()
+                .find(|backend| backend.endpoint.token == token)
+                .map(Arc::as_ref);
+        }
+        None
     }
 }
 
@@ -104,7 +122,9 @@ fn pick<'a>(
 ) -> Option<&'a Backend> {
     let start = cursor.load(Ordering::Relaxed).min(group.len());
     let order = (start..group.len()).chain(0..start);
-    let mut candidates = order.map(|index| (index, &*group[index])).filter(|(_, b)| eligible(b));
+    let mut candidates =
+        order.map(|index| (index, &*group[index])).filter(|(_, backend)| eligible(backend));
+
     let (index, next) = candidates.next()?;
     cursor.store(index + 1, Ordering::Relaxed);
     match candidates.next() {

@@ -58,6 +58,8 @@ impl Download {
             self.waiting_since = None;
             return polled.map_err(BodyError::Transport);
         }
+
+        // Progress of the request body also restarts the idle timeout.
         let waiting_since = *self.waiting_since.get_or_insert_with(Instant::now);
         let uploaded = active.upload.progress().map_or(waiting_since, |progress| progress.since);
         let deadline = waiting_since.max(uploaded) + self.idle_timeout;
@@ -76,18 +78,28 @@ impl http_body::Body for Download {
         let this = self.get_mut();
         let item = std::task::ready!(this.poll_next(cx));
         let Some(active) = &mut this.active else { return Poll::Ready(item) };
-        let (failed, complete) = match &item {
+
+        let is_complete = match &item {
             Some(Ok(frame)) => match frame.trailers_ref() {
-                Some(trailers) => (traffic::is_grpc_server_error(trailers), true),
-                None => (false, this.body.is_end_stream()),
+                Some(trailers) => {
+                    if traffic::is_grpc_server_error(trailers) {
+                        active.lease.count_error();
+                    }
+                    true
+                }
+                None => this.body.is_end_stream(),
             },
-            Some(Err(_)) => (!active.upload.is_blocked_by_client(), false),
-            None => (false, true),
+            Some(Err(_)) => {
+                // If the client has stalled its upload, the failure is not the task's.
+                if !active.upload.is_blocked_by_client() {
+                    active.lease.count_error();
+                }
+                false
+            }
+            None => true,
         };
-        if failed {
-            active.lease.count_error();
-        }
-        if let Some(active) = this.active.take_if(|_| complete) {
+
+        if is_complete && let Some(active) = this.active.take() {
             active.finish();
         }
         Poll::Ready(item)

@@ -50,7 +50,7 @@ impl Endpoint {
     /// Returns the address at which the task serves the routes with `port`.
     pub fn socket_address(&self, port: u16) -> SocketAddr {
         let replacement =
-            self.port_overrides.get(&u32::from(port)).and_then(|p| u16::try_from(*p).ok());
+            self.port_overrides.get(&u32::from(port)).and_then(|&port| u16::try_from(port).ok());
         SocketAddr::new(self.address, replacement.unwrap_or(port))
     }
 

@@ -45,10 +45,13 @@ pub async fn run(
     let start = Instant::now();
     let upload = &outgoing.upload;
     let mut response = pin!(transport.send(outgoing.request()));
+
+    // Waits for the result of the request. After a timeout, yields the state of the upload instead.
     let result = std::future::poll_fn(|cx| {
         if let Poll::Ready(result) = transport.poll_with(cx, |cx| response.as_mut().poll(cx)) {
             return Poll::Ready(Ok(result));
         }
+
         let progress = observe(upload, cx, start);
         let is_sent = progress.phase == Phase::Finished;
         lease.waiting_since = is_sent.then_some(progress.since);
@@ -57,6 +60,7 @@ pub async fn run(
     })
     .await;
     lease.waiting_since = None;
+
     match result {
         Ok(Ok(response)) => {
             note_response(lease, outgoing, &response, start);
@@ -98,6 +102,7 @@ fn classify(error: SendError, transport: &Transport, outgoing: &Outgoing) -> Fai
     if let Some(error) = outgoing.upload.take_error() {
         return Failure::Final(Error::RequestBody(error));
     }
+
     let stale = match &transport.channel {
         Channel::Http1(_) => transport.idle_time.is_some() && unprocessed,
         Channel::Http2(connection, _) => {
@@ -105,8 +110,10 @@ fn classify(error: SendError, transport: &Transport, outgoing: &Outgoing) -> Fai
             unprocessed
         }
     };
+    // The task has probably closed the connection because its keep-alive timeout had passed.
     let expired = matches!(transport.channel, Channel::Http1(_))
         && transport.idle_time.is_some_and(|idle| idle >= SAFE_IDLE_TIME);
+
     let is_safe = unprocessed || (outgoing.is_idempotent() && !source.is_parse());
     let retryable = is_safe && outgoing.upload.is_rewindable();
     Failure::Broken { source, retryable, stale: stale || expired }

@@ -63,6 +63,7 @@ impl Http1 {
         mut output: impl FnMut(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         self.waker.detach();
+
         for _ in 0..MAX_POLLS {
             if let Poll::Ready(value) = output(&mut self.waker.context()) {
                 return Poll::Ready(value);
@@ -72,6 +73,7 @@ impl Http1 {
             }
             self.drive();
         }
+
         cx.waker().wake_by_ref();
         Poll::Pending
     }

@@ -40,6 +40,7 @@ impl Http2 {
             .max_header_list_size(MAX_HEADER_BYTES)
             .handshake::<_, Reader>(TokioIo::new(stream));
         let (sender, mut connection) = handshake.await.map_err(io::Error::other)?;
+
         let peer_max_streams = Arc::new(AtomicUsize::new(MAX_STREAMS));
         let limit = peer_max_streams.clone();
         // Ends with the connection or its last handle. Errors reach the requests.
@@ -47,6 +48,7 @@ impl Http2 {
             limit.store(connection.current_max_send_streams(), Ordering::Relaxed);
             Pin::new(&mut connection).poll(cx)
         }));
+
         Ok(Self { sender, retired: Arc::default(), peer_max_streams })
     }
 

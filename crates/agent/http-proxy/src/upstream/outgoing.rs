@@ -43,10 +43,12 @@ impl Outgoing {
         if parts.method == Method::CONNECT {
             return Err(Error::InvalidRequest);
         }
+
         let length = declare_length(&mut parts.headers, &body);
         let upgrade = take_upgrade(&mut parts, length);
         let is_grpc = h2c && is_grpc(&parts.headers);
         let is_small = length.is_some_and(|length| length <= SMALL_BODY_BYTES);
+
         let protocol = if upgrade.is_none() && h2c {
             convert_to_http2(&mut parts, is_grpc).ok_or(Error::InvalidRequest)?;
             Protocol::Http2
@@ -58,6 +60,7 @@ impl Outgoing {
             let strict = is_small && upgrade.is_none();
             Protocol::Http1(if strict { Liveness::Strict } else { Liveness::AllowBackpressure })
         };
+
         // An HTTP/2 task can reject any request as unprocessed after its body was sent.
         let upload = Upload::new(body, parts.method.is_idempotent() || protocol == Protocol::Http2);
         let Parts { method, uri, headers, .. } = parts;
@@ -89,8 +92,11 @@ impl Outgoing {
     /// Returns whether the headers of a response with status 101 select one of the requested protocols.
     pub fn accepts_upgrade(&self, response: &HeaderMap) -> bool {
         let mut selected = protocols(response);
-        let (Some(selected), None) = (selected.next(), selected.next()) else { return false };
-        protocols(&self.headers).any(|offered| offered.eq_ignore_ascii_case(selected))
+        let Some(protocol) = selected.next() else { return false };
+        if selected.next().is_some() {
+            return false;
+        }
+        protocols(&self.headers).any(|offered| offered.eq_ignore_ascii_case(protocol))
     }
 }
 
@@ -102,10 +108,11 @@ fn declare_length(headers: &mut HeaderMap, body: &Body) -> Option<u64> {
         }
         return Some(0);
     }
+
     // The server has sent the interim response by the time the body is read.
     headers.remove(EXPECT);
-    let declared = || headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse::<u64>().ok();
-    let length = body.size_hint().exact().or_else(declared);
+    let length = body.size_hint().exact().or_else(|| declared_length(headers));
+
     match length {
         Some(length) => headers.insert(CONTENT_LENGTH, HeaderValue::from(length)),
         None => headers.remove(CONTENT_LENGTH),
@@ -113,23 +120,33 @@ fn declare_length(headers: &mut HeaderMap, body: &Body) -> Option<u64> {
     length
 }
 
+fn declared_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
 /// Returns the handle of an upgrade that may be tunneled. Any other upgrade request becomes an ordinary request.
 fn take_upgrade(parts: &mut Parts, length: Option<u64>) -> Option<OnUpgrade> {
     if !parts.headers.contains_key(UPGRADE) {
         return None;
     }
-    let is_denied = |protocol: &[u8]| {
-        let name = protocol.split(|byte| *byte == b'/').next().unwrap_or_default().trim_ascii();
-        DENIED_UPGRADES.iter().any(|denied| name.eq_ignore_ascii_case(denied.as_bytes()))
-    };
-    let is_allowed = length == Some(0) && !protocols(&parts.headers).any(is_denied);
-    let upgrade = parts.extensions.remove::<OnUpgrade>().filter(|_| is_allowed);
-    if upgrade.is_none() {
-        parts.headers.remove(UPGRADE);
-        parts.headers.remove(CONNECTION);
-        parts.headers.remove("http2-settings");
+
+    let is_allowed = length == Some(0) && !protocols(&parts.headers).any(is_denied_upgrade);
+    if let Some(upgrade) = parts.extensions.remove::<OnUpgrade>()
+        && is_allowed
+    {
+        return Some(upgrade);
     }
-    upgrade
+
+    parts.headers.remove(UPGRADE);
+    parts.headers.remove(CONNECTION);
+    parts.headers.remove("http2-settings");
+    None
+}
+
+/// `protocol` has the form `NAME[/VERSION]`.
+fn is_denied_upgrade(protocol: &[u8]) -> bool {
+    let name = protocol.split(|byte| *byte == b'/').next().unwrap_or_default().trim_ascii();
+    DENIED_UPGRADES.iter().any(|denied| name.eq_ignore_ascii_case(denied.as_bytes()))
 }
 
 fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
@@ -148,6 +165,7 @@ fn convert_to_http2(parts: &mut Parts, is_grpc: bool) -> Option<()> {
     let host = parts.headers.remove(HOST)?;
     let uri = Uri::builder().scheme(Scheme::HTTP).authority(host.as_bytes());
     parts.uri = uri.path_and_query(parts.uri.path_and_query()?.clone()).build().ok()?;
+
     if is_grpc {
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
     }

@@ -60,8 +60,11 @@ impl Pool {
     /// Registers a request. Returns false if the pool is closed.
     pub fn acquire(&self) -> bool {
         let mut state = self.state.lock();
-        state.active += usize::from(!state.closed);
-        !state.closed
+        if state.closed {
+            return false;
+        }
+        state.active += 1;
+        true
     }
 
     /// Ends a request that [`Self::acquire`] has registered.
@@ -103,6 +106,7 @@ impl Pool {
         if key.protocol == Protocol::Http2 {
             return self.checkout_http2(key);
         }
+
         let mut state = self.state.lock();
         while let Some(index) = state.http1.iter().rposition(|entry| entry.key == key) {
             let mut entry = state.http1.remove(index);
@@ -124,8 +128,10 @@ impl Pool {
         let entry = state.http2.iter_mut().find(|entry| {
             entry.key == key && entry.connection.is_open() && entry.connection.has_capacity()
         })?;
+
         let now = Instant::now();
-        let idle_time = Some(now - std::mem::replace(&mut entry.used, now));
+        let idle_time = Some(now - entry.used);
+        entry.used = now;
         let channel = Channel::Http2(entry.connection.clone(), Timer::default());
         Some(Transport { key, channel, idle_time })
     }
@@ -136,6 +142,7 @@ impl Pool {
         if !connection.is_reusable() {
             return;
         }
+
         let mut state = self.state.lock();
         if !state.closed && state.http1.len() < MAX_IDLE_CONNECTIONS {
             state.http1.push(Entry { key: transport.key, connection, used: Instant::now() });
@@ -147,6 +154,7 @@ impl Pool {
         if !std::mem::replace(&mut self.state.lock().has_sweeper, true) {
             tokio::spawn(sweep_until_unused(Arc::downgrade(self)));
         }
+
         let Protocol::Http1(liveness) = key.protocol else {
             return tokio::time::timeout(timeout, self.connect_http2(key, timeout)).await?;
         };
@@ -160,13 +168,16 @@ impl Pool {
         if let Some(transport) = self.checkout_http2(key) {
             return Ok(transport);
         }
+
         // HTTP/2 has its own flow control, so the task always reads from the socket.
         let stream = self.connect_tcp(key.port, Liveness::Strict, timeout).await?;
         let connection = Http2::new(stream).await?;
+
         let mut state = self.state.lock();
         if !state.closed {
             state.http2.push(Entry { key, connection: connection.clone(), used: Instant::now() });
         }
+
         let channel = Channel::Http2(connection, Timer::default());
         Ok(Transport { key, channel, idle_time: None })
     }
@@ -188,13 +199,16 @@ impl Pool {
     fn sweep(&self) -> bool {
         let now = Instant::now();
         let mut state = self.state.lock();
-        state.http1.retain_mut(|e| now - e.used < IDLE_TIMEOUT && e.connection.is_reusable());
+        state
+            .http1
+            .retain_mut(|entry| now - entry.used < IDLE_TIMEOUT && entry.connection.is_reusable());
         state.http2.retain_mut(|entry| {
             if entry.connection.streams() > 0 {
                 entry.used = now;
             }
             now - entry.used < IDLE_TIMEOUT && entry.connection.is_open()
         });
+
         state.has_sweeper = state.active > 0 || !state.http1.is_empty() || !state.http2.is_empty();
         state.has_sweeper
     }
@@ -206,7 +220,8 @@ async fn sweep_until_unused(pool: Weak<Pool>) {
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        // Once the task's budget is used up, sockets appear to have no events.
+        // Once Tokio's cooperative budget for this task is used up, sockets appear to have no
+        // events, and a connection that the task has closed would stay in the pool.
         let sweep = async { pool.upgrade().is_some_and(|pool| pool.sweep()) };
         if !tokio::task::coop::unconstrained(sweep).await {
             return;

@@ -64,7 +64,9 @@ impl Upstreams {
     /// Removes the backends of all services except `services`.
     pub fn retain(&self, services: &[HttpServiceAssignment]) {
         let mut state = self.state.lock();
-        let listed: HashSet<_> = services.iter().map(|s| s.service_id.as_str()).collect();
+        let listed: HashSet<_> =
+            services.iter().map(|service| service.service_id.as_str()).collect();
+
         let State { services, removed } = &mut *state;
         services.retain(|id, service| {
             if listed.contains(id.as_str()) {
@@ -74,6 +76,7 @@ impl Upstreams {
             // A remaining target must follow the service if it returns.
             Arc::strong_count(service) > 1
         });
+
         if removed.len() > MAX_REMOVED_BACKENDS {
             removed.retain(|(_, backend)| !backend.is_idle());
         }
@@ -104,12 +107,15 @@ impl Upstreams {
         let mut state = self.state.lock();
         let mut reports = BTreeMap::<(&str, u64), HttpTraffic>::new();
         let State { services, removed } = &mut *state;
+
         for (id, service) in &*services {
+            // Requests that reached no backend have no version, and are reported under 0.
             service.report(reports.entry((id.as_str(), 0)).or_default());
             for backend in service.snapshot.load().balancer.backends() {
                 backend.report(reports.entry((id.as_str(), backend.endpoint.version)).or_default());
             }
         }
+
         let previous = std::mem::take(removed);
         for (id, backend) in &previous {
             // Checked first, because a request that ends in between adds to the counts.
@@ -118,12 +124,14 @@ impl Upstreams {
             }
             backend.report(reports.entry((id.as_str(), backend.endpoint.version)).or_default());
         }
+
         let mut traffic = Vec::new();
         for ((id, spec_version), report) in reports {
             if report.requests > 0 || report.active > 0 {
                 traffic.push(HttpTraffic { service_id: id.to_owned(), spec_version, ..report });
             }
         }
+
         let busy: HashSet<_> = traffic.iter().map(|entry| entry.service_id.as_str()).collect();
         for (id, service) in &*services {
             service.set_reported_idle(!busy.contains(id.as_str()));
@@ -132,7 +140,7 @@ impl Upstreams {
     }
 
     fn service(&self, state: &mut State, id: &str) -> Arc<Service> {
-        let create = || Arc::new(Service::new(id, self.shared.clone()));
-        state.services.entry(id.to_owned()).or_insert_with(create).clone()
+        let entry = state.services.entry(id.to_owned());
+        entry.or_insert_with(|| Arc::new(Service::new(id, self.shared.clone()))).clone()
     }
 }

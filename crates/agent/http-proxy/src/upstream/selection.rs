@@ -88,11 +88,13 @@ impl<'a> Selection<'a> {
         let age = endpoint.starting_for(self.port);
         let limit = if self.has_alternative { CONNECT_TIMEOUT } else { LAST_CONNECT_TIMEOUT };
         let timeout = age.map_or(limit, |age| age.max(STARTING_CONNECT_TIMEOUT).min(limit));
+
         let error = match connect(timeout).await {
             Ok(connection) => return Ok(Some(connection)),
             Err(error) if socket::is_local_error(&error) => return Err(Error::Connect(error)),
             Err(error) => Error::Connect(error),
         };
+
         let exclusion = if let Some(age) = age {
             let pause = (age / 10).clamp(MIN_STARTING_PAUSE, MAX_STARTING_PAUSE);
             endpoint.health.postpone(self.port, pause);
@@ -100,13 +102,15 @@ impl<'a> Selection<'a> {
         } else {
             // The backoff of the ejections limits the rate of this message.
             if endpoint.health.note_unreachable(self.port) {
-                let (task, port) = (&endpoint.task_id, self.port);
+                let task = &endpoint.task_id;
+                let port = self.port;
                 tracing::warn!(%task, port, %error, "ejected an unreachable task");
             }
             lease.count_error();
             self.connect_failures += 1;
             Exclusion::Unreachable
         };
+
         if self.connect_failures >= MAX_CONNECT_FAILURES {
             return Err(error);
         }
@@ -141,8 +145,11 @@ impl<'a> Selection<'a> {
         let backend = if self.excluded.is_empty() {
             snapshot.balancer.first(&service.rotation, self.port, self.token)?
         } else {
-            snapshot.balancer.retry(&service.rotation, self.port, |b| self.is_eligible(b))?
+            snapshot
+                .balancer
+                .retry(&service.rotation, self.port, |backend| self.is_eligible(backend))?
         };
+
         if snapshot.wakeable {
             service.keep_awake();
         }
@@ -154,6 +161,7 @@ impl<'a> Selection<'a> {
     /// Returns when another selection may succeed.
     async fn wait(&mut self) -> Result<(), Error> {
         let service = self.service;
+        // Subscribe before reading the snapshot, so that a change in between is not missed.
         let changed = service.changed.notified();
         let snapshot = service.snapshot.load_full();
         if snapshot.balancer.backends().any(|backend| self.is_eligible(backend))
@@ -161,19 +169,24 @@ impl<'a> Selection<'a> {
         {
             return Ok(());
         }
+
         let now = Instant::now();
         let deadline = *self.hold_deadline.get_or_insert(now + HOLD_TIMEOUT);
-        let Some(retry_at) = self.retry_time(&snapshot, now).filter(|_| now < deadline) else {
-            return Err(self.give_up(Error::Unavailable));
+        let retry_at = match self.retry_time(&snapshot, now) {
+            Some(retry_at) if now < deadline => retry_at,
+            _ => return Err(self.give_up(Error::Unavailable)),
         };
+
         if snapshot.wakeable && snapshot.balancer.count() == 0 {
             service.request_wake();
         }
         drop(snapshot);
+
         let Some(_permits) = service.hold() else {
             self.last_error = None;
             return Err(self.give_up(Error::Overloaded));
         };
+
         // Both outcomes lead to another selection.
         let _ = tokio::time::timeout_at(retry_at.min(deadline), changed).await;
         self.readmit(|exclusion| matches!(exclusion, Exclusion::Starting(_)));

@@ -93,31 +93,48 @@ impl Service {
         errors: &mut Vec<ConfigError>,
     ) -> Vec<Arc<Backend>> {
         let previous = self.snapshot.load_full();
-        let mut unused: HashMap<_, _> =
-            previous.balancer.backends().map(|b| (identity(&b.endpoint), b)).collect();
-        let startup_period = match (assignment.wakeable || previous.wakeable, previous.configured) {
-            (true, _) => HOLD_TIMEOUT,
-            (false, true) => REPLACEMENT_PERIOD,
+        let mut unused: HashMap<_, _> = previous
+            .balancer
+            .backends()
+            .map(|backend| (identity(&backend.endpoint), backend))
+            .collect();
+        let startup_period = if assignment.wakeable || previous.wakeable {
+            HOLD_TIMEOUT
+        } else if previous.configured {
+            REPLACEMENT_PERIOD
+        } else {
             // The tasks were started before this process or before the route.
-            (false, false) => Duration::ZERO,
+            Duration::ZERO
         };
+
         let mut backends = Vec::with_capacity(assignment.backends.len());
         for task in &assignment.backends {
             let Ok(address) = task.address.parse::<IpAddr>() else {
                 errors.push(invalid_address(assignment, task));
                 continue;
             };
-            let existing = unused.remove(&(task.task_id.as_str(), address, task.spec_version));
-            let existing = existing.filter(|b| b.endpoint.port_overrides == task.port_overrides);
-            let create = || Arc::new(Backend::new(Endpoint::new(task, address, startup_period)));
-            backends.push(existing.map_or_else(create, Arc::clone));
+            let backend = match unused.remove(&(task.task_id.as_str(), address, task.spec_version))
+            {
+                Some(existing) if existing.endpoint.port_overrides == task.port_overrides => {
+                    Arc::clone(existing)
+                }
+                _ => Arc::new(Backend::new(Endpoint::new(task, address, startup_period))),
+            };
+            backends.push(backend);
         }
+
+        // If this change removes the last task, requests wait for its replacement.
         let was_available = previous.balancer.count() > 0 || previous.wakeable;
-        let renewed = was_available.then(|| Instant::now() + REPLACEMENT_PERIOD);
+        let expected_until = if was_available {
+            Some(Instant::now() + REPLACEMENT_PERIOD)
+        } else {
+            previous.expected_until
+        };
+
         self.replace(Snapshot {
             balancer: Balancer::new(backends, assignment.split.as_ref()),
             wakeable: assignment.wakeable,
-            expected_until: renewed.or(previous.expected_until),
+            expected_until,
             configured: true,
         })
     }
@@ -132,11 +149,17 @@ impl Service {
         if !kept.is_empty() {
             *self.last_wake.lock() = None;
         }
+
         let previous = self.snapshot.swap(Arc::new(snapshot));
-        let removed = previous.balancer.backends().filter(|b| !kept.contains(&Arc::as_ptr(b)));
+        let removed =
+            previous.balancer.backends().filter(|backend| !kept.contains(&Arc::as_ptr(backend)));
         let removed: Vec<_> = removed.cloned().collect();
+
         // Closed after the swap, so that a request that finds a closed backend then finds its replacement.
-        removed.iter().for_each(|backend| backend.close());
+        for backend in &removed {
+            backend.close();
+        }
+
         self.changed.notify_waiters();
         removed
     }

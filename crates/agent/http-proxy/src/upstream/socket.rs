@@ -31,6 +31,7 @@ pub async fn connect(
     timeout: Duration,
 ) -> io::Result<TcpStream> {
     let stream = tokio::time::timeout(timeout, TcpStream::connect(address)).await??;
+
     stream.set_nodelay(true)?;
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
@@ -39,6 +40,7 @@ pub async fn connect(
     if liveness == Liveness::Strict {
         sockopt::set_tcp_user_timeout(&stream, USER_TIMEOUT_MILLIS)?;
     }
+
     Ok(stream)
 }
 

@@ -52,7 +52,7 @@ impl std::fmt::Debug for Target {
 impl Target {
     pub(super) fn new(service: Arc<Service>, route: &HttpRoute) -> Self {
         let middleware = route.middleware.as_ref();
-        let sticky_cookie = middleware.map(|m| m.sticky_cookie.as_str());
+        let sticky_cookie = middleware.map(|middleware| middleware.sticky_cookie.as_str());
         Self {
             service,
             // The managers admit only valid ports. Nothing listens on port 0.
@@ -78,16 +78,21 @@ impl Target {
         let outgoing = Outgoing::new(request, self.h2c)?;
         let timeouts =
             if outgoing.is_grpc { &self.stream_timeouts } else { &self.request_timeouts };
+
         let (mut response, transport, lease) = self.attempt(&outgoing, token, timeouts).await?;
         let selected = lease.pool.endpoint.token;
-        if let Some(name) = cookie.filter(|_| token != Some(selected)) {
+        if let Some(name) = cookie
+            && token != Some(selected)
+        {
             selected.set_cookie(response.headers_mut(), name, client.scheme);
         }
+
         // The version of the task's connection must not affect the client's.
         *response.version_mut() = Version::HTTP_11;
         if response.status() == StatusCode::SWITCHING_PROTOCOLS {
             return self.upgrade(response, outgoing, transport, lease);
         }
+
         if response.headers().contains_key(TRANSFER_ENCODING) {
             response.headers_mut().remove(CONTENT_LENGTH);
         }
@@ -100,7 +105,8 @@ impl Target {
         let mut selection = Selection::new(&self.service, self.port, None);
         loop {
             let mut lease = selection.next_backend().await?;
-            let (pool, start) = (lease.pool.clone(), Instant::now());
+            let pool = lease.pool.clone();
+            let start = Instant::now();
             let connect = |limit| pool.connect_tcp(self.port, Liveness::AllowBackpressure, limit);
             if let Some(stream) = selection.connect(&mut lease, connect).await? {
                 lease.conclude(Outcome { latency: Some(start.elapsed()), failed: false });
@@ -119,11 +125,13 @@ impl Target {
         let key = Key { port: self.port, protocol: outgoing.protocol };
         let mut selection = Selection::new(&self.service, self.port, token);
         let mut same_backend = None;
+
         loop {
             let mut lease = match same_backend.take() {
                 Some(lease) => lease,
                 None => selection.next_backend().await?,
             };
+
             let mut transport = lease.pool.checkout(key, max_idle_time(outgoing, &selection));
             if transport.is_none() {
                 let pool = lease.pool.clone();
@@ -132,18 +140,22 @@ impl Target {
                 transport = Box::pin(selection.connect(&mut lease, connect)).await?;
             }
             let Some(mut transport) = transport else { continue };
+
             let result = exchange::run(&mut lease, &mut transport, outgoing, timeouts).await;
             let (source, retryable, stale) = match result {
                 Ok(response) => return Ok((response, transport, lease)),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Broken { source, retryable, stale }) => (source, retryable, stale),
             };
+
             let is_first = !selection.is_resend();
             let retry = retryable && selection.allow_resend();
+            // The task closed an idle connection, which is no failure. Try it again on a new one.
             if retry && stale && is_first {
                 same_backend = Some(lease);
                 continue;
             }
+
             // A task may close the connection of a stalled upload.
             if !outgoing.upload.is_blocked_by_client() {
                 lease.conclude(Outcome { latency: None, failed: true });
@@ -162,13 +174,17 @@ impl Target {
         transport: Transport,
         mut lease: Lease,
     ) -> Result<Response<Body>, Error> {
-        let is_accepted = outgoing.accepts_upgrade(response.headers());
-        let Some(client) = outgoing.upgrade.take().filter(|_| is_accepted) else {
-            lease.count_error();
-            return Err(Error::InvalidUpgrade);
+        let client = match outgoing.upgrade.take() {
+            Some(client) if outgoing.accepts_upgrade(response.headers()) => client,
+            _ => {
+                lease.count_error();
+                return Err(Error::InvalidUpgrade);
+            }
         };
+
         // Ends with the client's connection, which the server supervises.
         tokio::spawn(run_upgraded(client, transport, lease, self.stream_timeouts.idle));
+
         let mut response = response.map(|_| Body::empty());
         response.extensions_mut().clear();
         let headers = response.headers_mut();
@@ -193,10 +209,10 @@ async fn run_upgraded(client: OnUpgrade, transport: Transport, lease: Lease, idl
     let Channel::Http1(mut connection) = transport.channel else { return };
     let task = std::future::poll_fn(move |cx| connection.poll_upgrade(cx));
     let sides = tokio::time::timeout(UPGRADE_TIMEOUT, futures::future::join(client, task)).await;
-    if let Ok((Ok(client), Some((stream, received)))) = sides
-        && let Err(error) =
-            Tunnel::new(stream, received, lease, idle).run(TokioIo::new(client)).await
-    {
+    let Ok((Ok(client), Some((stream, received)))) = sides else { return };
+
+    let tunnel = Tunnel::new(stream, received, lease, idle);
+    if let Err(error) = tunnel.run(TokioIo::new(client)).await {
         tracing::debug!(%error, "upgraded connection failed");
     }
 }

@@ -38,8 +38,9 @@ impl Timeouts {
 
     /// Replaces the limits that a route sets.
     pub fn with_overrides(self, middleware: Option<&HttpMiddleware>) -> Self {
-        let response = limit(middleware.and_then(|m| m.response_timeout.as_ref()));
-        let idle = limit(middleware.and_then(|m| m.idle_timeout.as_ref()));
+        let Some(middleware) = middleware else { return self };
+        let response = limit(middleware.response_timeout.as_ref());
+        let idle = limit(middleware.idle_timeout.as_ref());
         Self {
             response: response.unwrap_or(self.response),
             upload: idle.unwrap_or(self.upload),

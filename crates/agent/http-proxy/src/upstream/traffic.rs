@@ -44,6 +44,7 @@ impl Counters {
         if self.requests == 0 {
             return;
         }
+
         let counts = std::mem::take(self);
         report.requests += counts.requests;
         report.errors += counts.errors;
@@ -63,5 +64,7 @@ pub fn is_server_error(status: StatusCode) -> bool {
 
 /// Returns whether headers or trailers have the gRPC status UNKNOWN, INTERNAL, UNAVAILABLE or DATA_LOSS.
 pub fn is_grpc_server_error(headers: &HeaderMap) -> bool {
-    headers.get(&GRPC_STATUS).is_some_and(|v| matches!(v.as_bytes(), b"2" | b"13" | b"14" | b"15"))
+    headers
+        .get(&GRPC_STATUS)
+        .is_some_and(|status| matches!(status.as_bytes(), b"2" | b"13" | b"14" | b"15"))
 }

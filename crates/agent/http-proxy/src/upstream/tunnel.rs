@@ -48,7 +48,7 @@ impl Tunnel {
         let mut copy = pin!(self.copy(&mut client, &is_half_closed));
         let mut timer = Timer::default();
         let mut deadline = Instant::now() + idle_timeout;
-        let timed_out = |()| Err(io::Error::from(io::ErrorKind::TimedOut));
+
         std::future::poll_fn(|cx| {
             if timer.poll_until(cx, deadline).is_pending() {
                 // Any other wake-up means that one of the sockets can make progress.
@@ -62,7 +62,7 @@ impl Tunnel {
                 };
                 deadline = Instant::now() + timeout;
             }
-            timer.poll_until(cx, deadline).map(timed_out)
+            timer.poll_until(cx, deadline).map(|()| Err(io::ErrorKind::TimedOut.into()))
         })
         .await
     }
@@ -73,6 +73,7 @@ impl Tunnel {
     {
         client.write_all(&std::mem::take(&mut self.received)).await?;
         client.flush().await?;
+
         let (client_reader, client_writer) = tokio::io::split(client);
         let (task_reader, task_writer) = self.stream.split();
         let upload = forward(client_reader, task_writer, is_half_closed);

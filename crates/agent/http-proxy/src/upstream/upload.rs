@@ -64,6 +64,7 @@ impl Upload {
         if body.is_end_stream() {
             return Self(None);
         }
+
         Self(Some(Arc::new(Mutex::new(State {
             body,
             ended: false,
@@ -96,13 +97,12 @@ impl Upload {
 
     /// Returns the body for a new attempt. The previous reader must have been aborted.
     pub fn reader(&self) -> Reader {
-        let attempt = self.0.as_ref().map_or(0, |state| {
-            let mut state = state.lock();
-            state.position = 0;
-            state.enter(Phase::Sending);
-            state.attempt
-        });
-        Reader { state: self.0.clone(), attempt }
+        let Some(shared) = &self.0 else { return Reader { state: None, attempt: 0 } };
+
+        let mut state = shared.lock();
+        state.position = 0;
+        state.enter(Phase::Sending);
+        Reader { state: Some(shared.clone()), attempt: state.attempt }
     }
 
     /// Returns the state of the transfer, or `None` for an empty body.
@@ -112,7 +112,8 @@ impl Upload {
 
     /// Returns whether the transfer has failed or is stalled because of the client.
     pub fn is_blocked_by_client(&self) -> bool {
-        self.progress().is_some_and(|p| matches!(p.phase, Phase::Receiving | Phase::Failed))
+        self.progress()
+            .is_some_and(|progress| matches!(progress.phase, Phase::Receiving | Phase::Failed))
     }
 
     /// Wakes `waker` when the transfer has finished.
@@ -148,6 +149,7 @@ impl State {
         self.ended && self.position >= self.replay.len()
     }
 
+    /// Replays the data that earlier attempts have read, and then continues with the client's.
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
         let frame = if let Some(chunk) = self.replay.get(self.position) {
             let frame = Frame::data(chunk.clone());
@@ -159,7 +161,8 @@ impl State {
             match self.poll_client(cx) {
                 Poll::Ready(Ok(frame)) => frame,
                 Poll::Ready(Err(error)) => {
-                    (self.error, self.rewindable) = (Some(error), false);
+                    self.error = Some(error);
+                    self.rewindable = false;
                     self.enter(Phase::Failed);
                     return Poll::Ready(Some(Err(Aborted)));
                 }
@@ -172,6 +175,7 @@ impl State {
                 }
             }
         };
+
         self.enter(if self.is_end_stream() { Phase::Finished } else { Phase::Sending });
         Poll::Ready(frame.map(Ok))
     }
@@ -189,10 +193,12 @@ impl State {
             }
             None => {}
         }
+
         self.ended = frame.as_ref().is_none_or(Frame::is_trailers) || self.body.is_end_stream();
         Poll::Ready(Ok(frame))
     }
 
+    /// Keeps a frame for another attempt. Trailers and too much data make that impossible.
     fn keep(&mut self, frame: &Frame<Bytes>) {
         let has_capacity = self.rewindable && self.replay.len() < MAX_REPLAY_CHUNKS;
         match frame.data_ref() {
@@ -201,7 +207,10 @@ impl State {
                 self.replay.push(chunk.clone());
                 self.position += 1;
             }
-            _ => (self.rewindable, self.replay) = (false, Vec::new()),
+            _ => {
+                self.rewindable = false;
+                self.replay = Vec::new();
+            }
         }
     }
 }

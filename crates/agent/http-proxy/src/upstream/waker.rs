@@ -58,7 +58,7 @@ impl ConnectionWaker {
     pub fn take_or_attach(&self, task: Option<&Waker>) -> bool {
         let mut state = self.signal.0.lock();
         let woken = std::mem::take(&mut state.woken);
-        state.task = task.filter(|_| !woken).cloned();
+        state.task = if woken { None } else { task.cloned() };
         woken
     }
 }

@@ -13,7 +13,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 use swarm_spec::route::htpasswd::{Algorithm, Entry};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use zeroize::Zeroizing;
 
@@ -88,31 +88,28 @@ impl Verifier {
         }
     }
 
+    /// Returns whether the password is valid, or `None` if the verification could not start.
     async fn try_verify(&self, attempt: Attempt<'_>, address: IpAddr) -> Option<bool> {
         let Attempt { entry, is_decoy, password } = attempt;
-        let mut mac = hmac::Context::with_key(&self.cache_key);
-        // A cached password is accepted without delay. Other clients could otherwise test guesses at that speed.
-        let client = format!("{} ", client_key(address));
-        for part in [client.as_bytes(), entry.hash.as_bytes(), b":", password.as_slice()] {
-            mac.update(part);
-        }
-        let key = mac.sign().as_ref().to_vec();
-        let is_cached = |key: &[u8]| self.cache.lock().get(key).is_some() && !is_decoy;
-        if is_cached(&key) {
+        let key = self.cache_entry(address, entry, &password);
+        if self.is_cached(&key) && !is_decoy {
             return Some(true);
         }
+
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let queue = &self.queues[self.hasher.hash_one(client_key(address)) as usize % QUEUES];
         let _place = queue.places.try_acquire().ok()?;
-        let turn =
-            timeout_at(deadline, Arc::clone(&queue.turn).acquire_owned()).await.ok()?.ok()?;
-        // Concurrent requests usually have the same credentials.
-        if is_cached(&key) {
+        let turn = acquire_until(deadline, &queue.turn).await?;
+
+        // A browser sends many requests with the same credentials, and one that was ahead in the
+        // queue may have verified them by now.
+        if self.is_cached(&key) && !is_decoy {
             return Some(true);
         }
-        let thread = Arc::clone(&self.threads).acquire_owned();
-        let thread = timeout_at(deadline, thread).await.ok()?.ok()?;
-        let (entry, cache) = (entry.clone(), Arc::clone(&self.cache));
+
+        let thread = acquire_until(deadline, &self.threads).await?;
+        let entry = entry.clone();
+        let cache = Arc::clone(&self.cache);
         let task = tokio::task::spawn_blocking(move || {
             // The thread holds the permits, because it continues if the client disconnects.
             let _permits = (turn, thread);
@@ -124,18 +121,42 @@ impl Verifier {
         });
         task.await.ok()
     }
+
+    /// Returns the MAC under which a valid password is cached. It includes the client: a cached
+    /// password is accepted without delay, so other clients could test guesses at that speed.
+    fn cache_entry(&self, address: IpAddr, entry: &Entry, password: &[u8]) -> Vec<u8> {
+        let client = format!("{} ", client_key(address));
+        let mut mac = hmac::Context::with_key(&self.cache_key);
+        for part in [client.as_bytes(), entry.hash.as_bytes(), b":", password] {
+            mac.update(part);
+        }
+        mac.sign().as_ref().to_vec()
+    }
+
+    fn is_cached(&self, key: &[u8]) -> bool {
+        self.cache.lock().get(key).is_some()
+    }
+}
+
+async fn acquire_until(
+    deadline: Instant,
+    semaphore: &Arc<Semaphore>,
+) -> Option<OwnedSemaphorePermit> {
+    timeout_at(deadline, Arc::clone(semaphore).acquire_owned()).await.ok()?.ok()
+}
+
+fn equals_in_constant_time(first: &str, second: &str) -> bool {
+    first.as_bytes().ct_eq(second.as_bytes()).into()
 }
 
 fn is_match(entry: &Entry, password: &[u8]) -> bool {
-    let is_equal = |hash: &str| bool::from(hash.as_bytes().ct_eq(entry.hash.as_bytes()));
     match entry.algorithm {
         Algorithm::Bcrypt { .. } => bcrypt::verify(password, &entry.hash).unwrap_or(false),
-        Algorithm::Md5 | Algorithm::Apr1 => {
-            crypt3_rs::unix::crypt(password, &entry.hash).is_ok_and(|hash| is_equal(hash.as_str()))
-        }
+        Algorithm::Md5 | Algorithm::Apr1 => crypt3_rs::unix::crypt(password, &entry.hash)
+            .is_ok_and(|hash| equals_in_constant_time(hash.as_str(), &entry.hash)),
         Algorithm::Sha1 => {
             let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password);
-            is_equal(&format!("{{SHA}}{}", STANDARD.encode(digest)))
+            equals_in_constant_time(&format!("{{SHA}}{}", STANDARD.encode(digest)), &entry.hash)
         }
     }
 }

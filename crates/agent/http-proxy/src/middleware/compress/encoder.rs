@@ -108,11 +108,14 @@ impl Compressed {
     /// Advances by one step and returns its output, which may be empty.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<u8>, BodyError>> {
         let Some((encoder, _)) = &mut self.encoder else { return Poll::Ready(Ok(Vec::new())) };
+
+        // Yield, so that a large body does not delay the other connections of this worker.
         if self.budget == 0 {
             self.budget = SLICE_BYTES;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+
         if !self.input.is_empty() {
             let slice = self.input.split_to(self.input.len().min(self.budget));
             self.budget -= slice.len();
@@ -120,8 +123,10 @@ impl Compressed {
             encoder.writer().write_all(&slice)?;
             return Poll::Ready(Ok(encoder.take_output()));
         }
+
         match http_body::Body::poll_frame(Pin::new(&mut self.source), cx)? {
-            Poll::Pending if std::mem::take(&mut self.needs_flush) => {
+            Poll::Pending if self.needs_flush => {
+                self.needs_flush = false;
                 encoder.writer().flush()?;
                 return Poll::Ready(Ok(encoder.take_output()));
             }
@@ -135,8 +140,13 @@ impl Compressed {
             },
             Poll::Ready(None) => {}
         }
-        let output = self.encoder.take().map(|(encoder, _permit)| encoder.finish());
-        Poll::Ready(Ok(output.transpose()?.unwrap_or_default()))
+
+        // The source has no more data.
+        let output = match self.encoder.take() {
+            Some((encoder, _permit)) => encoder.finish()?,
+            None => Vec::new(),
+        };
+        Poll::Ready(Ok(output))
     }
 }
 
@@ -152,9 +162,11 @@ impl http_body::Body for Compressed {
         while this.encoder.is_some() {
             match std::task::ready!(this.poll_step(cx)) {
                 Ok(output) if output.is_empty() => {}
-                result => return Poll::Ready(Some(result.map(|data| Frame::data(data.into())))),
+                Ok(output) => return Poll::Ready(Some(Ok(Frame::data(output.into())))),
+                Err(error) => return Poll::Ready(Some(Err(error))),
             }
         }
+
         Poll::Ready(this.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 
