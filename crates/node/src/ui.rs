@@ -14,7 +14,9 @@ use swarm_budget::{Budgets, Tier, address_key};
 use swarm_ca::{ApiTls, Caller, ClientInfo, verify_signature};
 use swarm_client::Client;
 use swarm_gitops::Webhooks;
-use swarm_web_ui::{Authenticator, BusyFlag, Deployer, Proof, Server, ServerConfig, User};
+use swarm_web_ui::{
+    AuthenticationError, Authenticator, BusyFlag, Deployer, Proof, Server, ServerConfig, User,
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -130,14 +132,17 @@ impl Authenticator for ClientAuthenticator {
         self.tls.borrow().as_ref().is_some_and(|tls| tls.is_valid_for(name))
     }
 
-    fn authenticate(&self, proof: &Proof, remote_addr: Option<SocketAddr>) -> Result<User, String> {
+    fn authenticate(
+        &self,
+        proof: &Proof,
+        remote_addr: Option<SocketAddr>,
+    ) -> Result<User, AuthenticationError> {
         let message = proof.message.as_bytes();
         let digest = verify_signature(&proof.certificate, message, &proof.signature);
-        let digest = digest.map_err(|error| error.to_string())?;
+        let digest = digest.map_err(|error| AuthenticationError::InvalidProof(error.into()))?;
         let session = self.session.clone();
         let client = find_client(&session.borrow(), &digest);
-        let client =
-            client.ok_or("this client has been removed from the cluster or has expired")?;
+        let client = client.ok_or(AuthenticationError::UnknownClient)?;
         let info = ClientInfo { cert_digest: digest.clone(), remote_addr };
         let service = self.service.lock().clone().map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(info.clone());

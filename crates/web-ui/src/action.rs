@@ -17,45 +17,59 @@ pub enum ServiceAction {
     Remove,
 }
 
+/// Error returned for a form that does not describe a [`ServiceAction`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidAction {
+    #[error("unknown action \"{0}\"")]
+    Unknown(String),
+    #[error("invalid value \"{value}\": expected {expected}")]
+    Value { value: String, expected: &'static str },
+}
+
+fn parse_number(value: &str, expected: &'static str) -> Result<u64, InvalidAction> {
+    value.trim().parse().map_err(|_| InvalidAction::Value { value: value.to_owned(), expected })
+}
+
 impl ServiceAction {
     /// Parses an action from its name and form value.
-    pub fn parse(name: &str, value: &str) -> Result<Self, String> {
-        let number = |expected: &str| {
-            let number: Result<u64, _> = value.trim().parse();
-            number.map_err(|_| format!("invalid value \"{value}\": expected {expected}"))
-        };
+    pub fn parse(name: &str, value: &str) -> Result<Self, InvalidAction> {
         match name {
-            "scale" => Ok(Self::Scale(number("a replica count")?)),
+            "scale" => Ok(Self::Scale(parse_number(value, "a replica count")?)),
             "restart" => Ok(Self::Restart),
             "rollback" if value.is_empty() => Ok(Self::Rollback(0)),
-            "rollback" => Ok(Self::Rollback(number("a version number")?)),
-            "promote" => Ok(Self::Promote(number("a spec version")?)),
+            "rollback" => Ok(Self::Rollback(parse_number(value, "a version number")?)),
+            "promote" => Ok(Self::Promote(parse_number(value, "a spec version")?)),
             "remove" => Ok(Self::Remove),
-            _ => Err(format!("unknown action \"{name}\"")),
+            _ => Err(InvalidAction::Unknown(name.to_owned())),
         }
     }
 
     /// Executes the action and returns a status message that includes any manager warnings.
     pub async fn execute(self, client: &Client, name: &str) -> Result<String, CallError> {
-        let (update, message) = match self {
+        match self {
             Self::Scale(count) => {
-                (client.scale_service(name, count).await?, format!("Scaled {name} to {count}"))
+                let update = client.scale_service(name, count).await?;
+                Ok(update.with_warnings(format!("Scaled {name} to {count}")))
             }
-            Self::Restart => (client.restart_service(name).await?, format!("Restarting {name}")),
+            Self::Restart => {
+                let update = client.restart_service(name).await?;
+                Ok(update.with_warnings(format!("Restarting {name}")))
+            }
             Self::Rollback(version) => {
-                (client.roll_back_service(name, version).await?, format!("Rolling back {name}"))
+                let update = client.roll_back_service(name, version).await?;
+                Ok(update.with_warnings(format!("Rolling back {name}")))
             }
             Self::Promote(version) => {
-                let (service, spec_version) = (name.to_owned(), Some(version));
-                call!(client, promote_service, PromoteServiceRequest { service, spec_version })?;
-                return Ok(format!("Promoting the new version of {name}"));
+                let request =
+                    PromoteServiceRequest { service: name.to_owned(), spec_version: Some(version) };
+                call!(client, promote_service, request)?;
+                Ok(format!("Promoting the new version of {name}"))
             }
             Self::Remove => {
                 call!(client, remove_service, RemoveServiceRequest { service: name.to_owned() })?;
-                return Ok(format!("Removed {name}"));
+                Ok(format!("Removed {name}"))
             }
-        };
-        Ok(update.with_warnings(message))
+        }
     }
 }
 
@@ -74,6 +88,7 @@ pub async fn set_availability(
             return Err(CallError::Rejected(status));
         }
     };
+
     let node = client.set_node_availability(node_id, availability).await?;
     Ok(format!("{} {outcome}", node.hostname()))
 }

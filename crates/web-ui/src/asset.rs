@@ -53,13 +53,12 @@ pub static ASSETS: &[Asset] = &[
 ];
 
 /// Asset URLs, in the same order as [`ASSETS`].
-static URLS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let path = |asset: &Asset| {
-        let content = String::from_utf8_lossy(asset.data);
-        format!("/assets/{}?{:x}", asset.name, stable_hash(&content))
-    };
-    ASSETS.iter().map(path).collect()
-});
+static URLS: LazyLock<Vec<String>> = LazyLock::new(|| ASSETS.iter().map(versioned_url).collect());
+
+fn versioned_url(asset: &Asset) -> String {
+    let content = String::from_utf8_lossy(asset.data);
+    format!("/assets/{}?{:x}", asset.name, stable_hash(&content))
+}
 
 /// Returns the URL of an asset.
 pub fn url(name: &str) -> &'static str {

@@ -13,10 +13,10 @@ use swarm_api::{Node, Volume};
 use swarm_client::cache::{
     Coverage, Focus, FocusGuard, Selection, Subscription, SyncStatus, TaskSource, Update,
 };
-use swarm_client::{Connection, call};
+use swarm_client::{Client, Connection, call};
 use swarm_rpc::{
     GetCanaryRequest, GetClusterRequest, GetUsageRequest, ListStackQuotasRequest,
-    ListVolumesRequest, UsageSeries, WatchEvent,
+    ListVolumesRequest, WatchEvent,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -98,8 +98,14 @@ impl ClusterCache {
     /// Waits briefly until the tasks of `source`, which must be in focus, are loaded.
     pub async fn wait_for_tasks(&self, source: &TaskSource) {
         let mut versions = self.watch_version();
-        let is_loading = || self.read().coverage(source) == Coverage::Loading;
-        let loaded = async { while is_loading() && versions.changed().await.is_ok() {} };
+        let loaded = async {
+            while self.read().coverage(source) == Coverage::Loading {
+                if versions.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+
         // On timeout, the page reports that the tasks are loading.
         let _ = timeout(INITIAL_SYNC_TIMEOUT, loaded).await;
     }
@@ -122,17 +128,15 @@ impl ClusterCache {
     /// Waits up to `max_wait` for the initial load.
     pub async fn wait_ready(&self, max_wait: Duration) {
         let mut sync_status = self.sync_status();
+        let confirmed = sync_status.wait_for(|status| status.confirmed_at.is_some());
         // On timeout, the page reports that no data is available.
-        let _ = timeout(
-            max_wait,
-            sync_status.wait_for(|sync_status| sync_status.confirmed_at.is_some()),
-        )
-        .await;
+        let _ = timeout(max_wait, confirmed).await;
     }
 }
 
 async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
     loop {
+        // Hold no strong reference while waiting, so that the cache can be dropped.
         let Some(cache) = shared.upgrade() else { return };
         let mut subscribers = cache.subscriber_count.subscribe();
         drop(cache);
@@ -140,6 +144,7 @@ async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
         if subscribers.wait_for(|count| *count > 0).await.is_err() {
             return;
         }
+
         let Some(cache) = shared.upgrade() else { return };
         tokio::select! {
             never = cache.sync(connection.clone()) => match never {},
@@ -148,6 +153,7 @@ async fn run_sync_loop(shared: Weak<Shared>, connection: Connection) {
             never = cache.poll_canaries(&connection) => match never {},
             () = wait_until_idle(&mut subscribers) => {}
         }
+
         // The cached state will be stale when the next subscriber arrives.
         cache.cluster.write().objects.sync = SyncStatus::default();
         cache.sync_status.send_replace(SyncStatus::default());
@@ -177,9 +183,12 @@ impl Shared {
         loop {
             let update = updates.next().await;
             let affects_sync_status = !matches!(update, Update::Changed(_) | Update::Polled(_));
-            if matches!(&update, Update::Changed(m) if m.events.iter().any(affects_volumes)) {
+            if let Update::Changed(message) = &update
+                && message.events.iter().any(affects_volumes)
+            {
                 self.volumes_changed.notify_one();
             }
+
             if self.cluster.write().objects.apply(update, Instant::now()) {
                 self.version.send_modify(|version| *version += 1);
             }
@@ -201,6 +210,7 @@ impl Shared {
                     self.update(|cluster| cluster.volume_summaries = response.volumes);
                 }
             }
+
             sleep(MIN_VOLUME_INTERVAL).await;
             let _ = timeout(USAGE_INTERVAL, self.volumes_changed.notified()).await;
         }
@@ -214,15 +224,19 @@ impl Shared {
                 let releases = cluster.services.values().filter(|service| service.canary.is_some());
                 releases.map(|service| service.id.clone()).collect()
             };
+
             let mut canaries = BTreeMap::new();
             for id in ids {
-                let (client, request) =
-                    (connection.client(), GetCanaryRequest { service: id.clone() });
-                let status = async { call!(client, get_canary, request) };
-                if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, status).await {
-                    canaries.extend(response.status.map(|status| (id, status)));
+                let client = connection.client();
+                let request = GetCanaryRequest { service: id.clone() };
+                let response = async { call!(client, get_canary, request) };
+                if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, response).await
+                    && let Some(status) = response.status
+                {
+                    canaries.insert(id, status);
                 }
             }
+
             if self.cluster.read().canaries != canaries {
                 self.update(|cluster| cluster.canaries = canaries);
             }
@@ -234,38 +248,52 @@ impl Shared {
     async fn poll(&self, connection: &Connection) -> Infallible {
         loop {
             let client = connection.client();
-            let quotas = async { call!(client, list_stack_quotas, ListStackQuotasRequest {}) };
-            if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, quotas).await {
-                let quotas = response.quotas.into_iter().filter(|quota| !quota.stack.is_empty());
-                let quotas: BTreeMap<_, _> =
-                    quotas.map(|quota| (quota.stack.clone(), quota)).collect();
-                if self.cluster.read().quotas != quotas {
-                    self.update(|cluster| cluster.quotas = quotas);
-                }
-            }
-            let settings = async { call!(client, get_cluster, GetClusterRequest {}) };
-            if let Ok(Ok(response)) = timeout(USAGE_INTERVAL, settings).await {
-                let log_export = response.cluster.and_then(|cluster| cluster.spec?.log_export);
-                if self.cluster.read().log_export != log_export {
-                    self.update(|cluster| cluster.log_export = log_export);
-                }
-            }
-            let mut usage = client.usage();
-            let usage = timeout(USAGE_INTERVAL, usage.get_usage(GetUsageRequest::default())).await;
-            if let Ok(Ok(response)) = usage {
-                let newest = |mut node: UsageSeries| Some((node.id, node.samples.pop()?));
-                let newest = response.into_inner().nodes.into_iter().filter_map(newest);
-                self.update(|cluster| cluster.usage = newest.collect());
-            }
+            self.refresh_quotas(&client).await;
+            self.refresh_log_export(&client).await;
+            self.refresh_usage(&client).await;
             sleep(USAGE_INTERVAL).await;
         }
+    }
+
+    async fn refresh_quotas(&self, client: &Client) {
+        let response = async { call!(client, list_stack_quotas, ListStackQuotasRequest {}) };
+        let Ok(Ok(response)) = timeout(USAGE_INTERVAL, response).await else { return };
+
+        let quotas = response.quotas.into_iter().filter(|quota| !quota.stack.is_empty());
+        let quotas: BTreeMap<_, _> = quotas.map(|quota| (quota.stack.clone(), quota)).collect();
+        if self.cluster.read().quotas != quotas {
+            self.update(|cluster| cluster.quotas = quotas);
+        }
+    }
+
+    async fn refresh_log_export(&self, client: &Client) {
+        let response = async { call!(client, get_cluster, GetClusterRequest {}) };
+        let Ok(Ok(response)) = timeout(USAGE_INTERVAL, response).await else { return };
+
+        let log_export = response.cluster.and_then(|cluster| cluster.spec?.log_export);
+        if self.cluster.read().log_export != log_export {
+            self.update(|cluster| cluster.log_export = log_export);
+        }
+    }
+
+    async fn refresh_usage(&self, client: &Client) {
+        let mut usage = client.usage();
+        let response = usage.get_usage(GetUsageRequest::default());
+        let Ok(Ok(response)) = timeout(USAGE_INTERVAL, response).await else { return };
+
+        let mut newest = BTreeMap::new();
+        for mut node in response.into_inner().nodes {
+            if let Some(sample) = node.samples.pop() {
+                newest.insert(node.id, sample);
+            }
+        }
+        self.update(|cluster| cluster.usage = newest);
     }
 }
 
 fn affects_volumes(event: &WatchEvent) -> bool {
-    let mut objects = event.object.iter();
-    objects
-        .any(|object| Volume::from_object(object).is_some() || Node::from_object(object).is_some())
+    let Some(object) = &event.object else { return false };
+    Volume::from_object(object).is_some() || Node::from_object(object).is_some()
 }
 
 /// Returns whether `code` indicates that the managers do not support the call or deny it to this user.

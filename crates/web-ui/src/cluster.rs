@@ -44,8 +44,9 @@ pub type TaskGroups<'a> = HashMap<&'a str, Vec<&'a Task>>;
 impl ClusterState {
     /// Looks up a service by ID or name.
     pub fn service(&self, reference: &str) -> Option<&Service> {
-        let by_name = || self.services.values().find(|service| service.spec_name() == reference);
-        self.services.get(reference).or_else(by_name)
+        self.services
+            .get(reference)
+            .or_else(|| self.services.values().find(|service| service.spec_name() == reference))
     }
 
     /// Returns the node's hostname, or its ID if the node no longer exists.
@@ -80,6 +81,7 @@ impl ClusterState {
             let stack = stack_name(service);
             stacks.entry((stack.is_empty(), stack)).or_default().push(service);
         }
+
         for services in stacks.values_mut() {
             services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
         }
@@ -88,14 +90,16 @@ impl ClusterState {
 
     /// Returns the cached tasks of a service, newest first.
     pub fn tasks_of_service(&self, id: &str) -> Vec<&Task> {
-        let mut tasks: Vec<&Task> = self.tasks.values().filter(|t| t.service_id == id).collect();
+        let mut tasks: Vec<&Task> =
+            self.tasks.values().filter(|task| task.service_id == id).collect();
         tasks.sort_by_key(|task| Reverse(created_index(task)));
         tasks
     }
 
     /// Returns all tasks, or none if the cache has only those that other pages display.
     pub fn overview_tasks(&self) -> impl Iterator<Item = &Task> {
-        self.has_all_tasks().then(|| self.tasks.values()).into_iter().flatten()
+        let tasks = if self.has_all_tasks() { Some(self.tasks.values()) } else { None };
+        tasks.into_iter().flatten()
     }
 
     /// Returns the [overview tasks](Self::overview_tasks) grouped by service, newest first.
@@ -104,9 +108,10 @@ impl ClusterState {
         for task in self.overview_tasks() {
             groups.entry(task.service_id.as_str()).or_default().push(task);
         }
-        groups
-            .values_mut()
-            .for_each(|tasks| tasks.sort_by_key(|task| Reverse(created_index(task))));
+
+        for tasks in groups.values_mut() {
+            tasks.sort_by_key(|task| Reverse(created_index(task)));
+        }
         groups
     }
 }

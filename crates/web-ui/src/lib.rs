@@ -28,7 +28,7 @@ mod stack;
 mod terminal;
 mod view;
 
-pub use server::challenge::{Authenticator, Proof};
+pub use server::challenge::{AuthenticationError, Authenticator, Proof};
 pub use server::{BusyFlag, Server, ServerConfig};
 pub use session::User;
 pub use stack::deployer::Deployer;

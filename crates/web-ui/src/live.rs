@@ -76,8 +76,13 @@ impl LiveViews {
     /// Starts publishing updates from `cache`.
     pub fn start(cache: ClusterCache) -> Self {
         let (heartbeats, _) = broadcast::channel(QUEUE_SIZE);
-        let (instance_id, channels) = (random_id(), Mutex::default());
-        let inner = Arc::new(Inner { cache: cache.clone(), instance_id, channels, heartbeats });
+        let inner = Arc::new(Inner {
+            cache: cache.clone(),
+            instance_id: random_id(),
+            channels: Mutex::default(),
+            heartbeats,
+        });
+
         let versions = cache.watch_version();
         tokio::spawn(publish_changes(Arc::downgrade(&inner), versions));
         tokio::spawn(send_heartbeats(Arc::downgrade(&inner), cache.sync_status()));
@@ -96,6 +101,7 @@ impl LiveViews {
         if let Some(focus) = &focus {
             self.0.cache.wait_for_tasks(focus.source()).await;
         }
+
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view, permissions);
         (self.0.state_id(channel.version), channel.content.clone())
@@ -111,18 +117,23 @@ impl LiveViews {
         let subscriber = self.0.cache.subscribe();
         let mut channels = self.0.channels.lock();
         let channel = self.0.channel(&mut channels, view, permissions);
-        let (changes, heartbeats) = (channel.sender.subscribe(), self.0.heartbeats.subscribe());
-        let missed =
-            self.0.parse_state_id(state_id).and_then(|version| channel.changes_since(version));
-        let initial = missed.unwrap_or_else(|| vec![reload_event()]);
-        let initial = [Bytes::from_static(RETRY_FIELD)].into_iter().chain(initial);
-        let initial: Vec<Bytes> =
-            initial.chain([heartbeat_event(&self.0.cache.sync_status().borrow())]).collect();
+        let changes = channel.sender.subscribe();
+        let heartbeats = self.0.heartbeats.subscribe();
+
+        let mut initial = vec![Bytes::from_static(RETRY_FIELD)];
+        match self.0.parse_state_id(state_id).and_then(|version| channel.changes_since(version)) {
+            Some(missed) => initial.extend(missed),
+            None => initial.push(reload_event()),
+        }
+        initial.push(heartbeat_event(&self.0.cache.sync_status().borrow()));
+
         // A client that missed changes must reload. Missed heartbeats are harmless.
         let changes =
             BroadcastStream::new(changes).map(|change| change.unwrap_or_else(|_| reload_event()));
         let heartbeats =
             BroadcastStream::new(heartbeats).filter_map(|heartbeat| ready(heartbeat.ok()));
+
+        // The stream owns the subscriber, which keeps the cache synchronized.
         let events = stream::iter(initial).chain(stream::select(changes, heartbeats));
         events.map(move |event| {
             let _subscriber: &Subscriber = &subscriber;
@@ -137,8 +148,11 @@ impl Inner {
     }
 
     fn parse_state_id(&self, state: &str) -> Option<u64> {
-        let (epoch, version) = state.split_once('.')?;
-        (epoch == self.instance_id).then(|| version.parse().ok())?
+        let (instance_id, version) = state.split_once('.')?;
+        if instance_id != self.instance_id {
+            return None;
+        }
+        version.parse().ok()
     }
 
     fn channel<'a>(
@@ -147,12 +161,15 @@ impl Inner {
         view: &View,
         permissions: &Permissions,
     ) -> &'a mut ViewChannel {
+        // A view without controls is the same for all users, so they share one channel.
         let permissions =
             &if view.has_controls() { permissions.clone() } else { Permissions::viewer() };
         let key = (view.clone(), permissions.clone());
+
         if channels.len() >= MAX_CHANNELS && !channels.contains_key(&key) {
             channels.retain(|_, channel| channel.sender.receiver_count() > 0);
         }
+
         let channel = channels.entry(key).or_insert_with(|| ViewChannel {
             version: 0,
             content: view.render(&self.cache.read(), permissions),
@@ -161,6 +178,7 @@ impl Inner {
             last_used: Instant::now(),
             _focus: view.task_source().map(|source| self.cache.focus(source)),
         });
+
         channel.last_used = Instant::now();
         channel
     }
@@ -170,21 +188,27 @@ impl ViewChannel {
     /// Returns the changes after `version`, or `None` if some are no longer retained.
     fn changes_since(&self, version: u64) -> Option<Vec<Bytes>> {
         let oldest = self.changes.front().map_or(self.version + 1, |(version, _)| *version);
-        let is_retained = version <= self.version && version + 1 >= oldest;
+        if version > self.version || version + 1 < oldest {
+            return None;
+        }
+
         let later = self.changes.iter().filter(|(change_version, _)| *change_version > version);
-        is_retained.then(|| later.map(|(_, change)| change.clone()).collect())
+        Some(later.map(|(_, change)| change.clone()).collect())
     }
 
     /// Stores `content` and broadcasts its difference from the previous content.
     fn publish(&mut self, content: PageContent, state_id: impl Fn(u64) -> String) {
         let Some(change) = content.diff(&self.content) else { return };
+
         self.version += 1;
         let event = sse_event("patch", Some(&state_id(self.version)), &change);
         self.content = content;
+
         self.changes.push_back((self.version, event.clone()));
         if self.changes.len() > HISTORY_SIZE {
             self.changes.pop_front();
         }
+
         // Without subscribers, the change remains in the history for reconnecting clients.
         let _ = self.sender.send(event);
     }
@@ -197,6 +221,7 @@ async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>)
         // Always lock the channels before the cache to avoid deadlocks.
         let mut channels = inner.channels.lock();
         let cluster = inner.cache.read();
+
         channels.retain(|_, channel| {
             channel.sender.receiver_count() > 0 || channel.last_used.elapsed() < IDLE_TIMEOUT
         });

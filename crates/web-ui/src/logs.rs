@@ -51,15 +51,18 @@ impl LineBuffer {
     fn push(&mut self, message: LogMessage) {
         let key = (message.context.unwrap_or_default().task_id, message.stream);
         let mut data = self.partial_lines.remove(&key).unwrap_or_default();
+
         let remaining = MAX_LINE_BYTES.saturating_sub(data.len());
         data.extend(&message.data[..message.data.len().min(remaining)]);
         if message.data.len() > remaining && !data.ends_with("…".as_bytes()) {
             data.extend("…".as_bytes());
         }
+
         if message.partial {
             self.partial_lines.insert(key, data);
             return;
         }
+
         let timestamp = message.timestamp.as_ref().map_or(0, to_nanos);
         let line = LogLine {
             timestamp: timestamp.to_string(),
@@ -139,8 +142,13 @@ fn options(after: Option<i64>) -> LogOptions {
 }
 
 fn events(stream: MessageStream) -> impl Stream<Item = Bytes> + Send + use<> {
-    let (lines, read_errors) = (LineBuffer::default(), Vec::new());
-    let follower = LogFollower { stream, lines, read_errors, is_closed: false, is_complete: false };
+    let follower = LogFollower {
+        stream,
+        lines: LineBuffer::default(),
+        read_errors: Vec::new(),
+        is_closed: false,
+        is_complete: false,
+    };
     stream::unfold(follower, |mut follower| async move {
         let events = follower.next().await?;
         Some((events, follower))
@@ -153,6 +161,7 @@ impl LogFollower {
         if self.is_closed {
             return None;
         }
+
         // The reorder window starts with the first message.
         let first = self.stream.next().await.transpose();
         self.handle_message(first);
@@ -163,6 +172,7 @@ impl LogFollower {
                 () = sleep_until(deadline) => break,
             }
         }
+
         let read_errors = std::mem::take(&mut self.read_errors);
         let mut output = encode_events(&self.lines.take_complete(), &read_errors);
         if self.is_complete {
@@ -174,10 +184,15 @@ impl LogFollower {
     fn handle_message(&mut self, message: Result<Option<SubscribeLogsMessage>, Status>) {
         match message {
             Ok(Some(message)) => {
-                message.messages.into_iter().for_each(|part| self.lines.push(part));
+                for part in message.messages {
+                    self.lines.push(part);
+                }
                 self.read_errors.extend(message.read_errors);
             }
-            Ok(None) => (self.is_closed, self.is_complete) = (true, true),
+            Ok(None) => {
+                self.is_closed = true;
+                self.is_complete = true;
+            }
             // The page reconnects and resumes after its last line.
             Err(_) => self.is_closed = true,
         }
@@ -186,15 +201,19 @@ impl LogFollower {
 
 fn encode_events(lines: &[LogLine], read_errors: &[String]) -> Vec<u8> {
     let mut output = Vec::new();
-    let (mut start, mut size) = (0, 0);
+    let mut start = 0;
+    let mut size = 0;
+
     for (index, line) in lines.iter().enumerate() {
         size += line.text.len();
         if size >= MAX_EVENT_BYTES || index + 1 == lines.len() {
             let batch = LogBatch { lines: &lines[start..=index], read_errors: &[] };
             output.extend(sse_event("lines", Some(&line.timestamp), &batch));
-            (start, size) = (index + 1, 0);
+            start = index + 1;
+            size = 0;
         }
     }
+
     if !read_errors.is_empty() {
         output.extend(sse_event("lines", None, &LogBatch { lines: &[], read_errors }));
     }

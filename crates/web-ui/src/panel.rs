@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 use serde::Deserialize;
-use swarm_api::{ServiceSpec, time};
+use swarm_api::{Service, ServiceSpec, time};
 use swarm_client::{CallError, Client, call};
 use swarm_docker_types::display::without_digest;
 use swarm_docker_types::history::versions as service_versions;
@@ -39,8 +39,10 @@ pub async fn audit(client: &Client) -> Result<Markup, CallError> {
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
+
     events.reverse();
     events.truncate(MAX_AUDIT_EVENTS);
+
     Ok(html! {
         @if events.is_empty() { p.muted { "No audit events in the last 24 hours." } }
         @else {
@@ -74,10 +76,7 @@ pub async fn versions(
     let request = GetServiceRequest { service: name.clone() };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
     let versions = service_versions(&service);
-    let may_restore = |spec: &ServiceSpec| {
-        let tasks = [spec.task.as_ref(), service.task_spec()];
-        tasks.into_iter().all(|task| permissions.may_control_task(spec.annotations.as_ref(), task))
-    };
+
     Ok(html! {
         table data-target=(name) {
             thead { tr {
@@ -91,7 +90,7 @@ pub async fn versions(
                     td { (version.changed.join(", ")) }
                     td { @if index == 0 {
                         span.muted { "current" }
-                    } @else if may_restore(version.spec) {
+                    } @else if may_restore(permissions, &service, version.spec) {
                         button type="button" data-action="rollback" data-value=(version.number) {
                             "Restore this version…"
                         }
@@ -100,6 +99,13 @@ pub async fn versions(
             } }
         }
     })
+}
+
+/// Returns whether the user may control the tasks of both `spec` and the service's current spec.
+fn may_restore(permissions: &Permissions, service: &Service, spec: &ServiceSpec) -> bool {
+    let annotations = spec.annotations.as_ref();
+    permissions.may_control_task(annotations, spec.task.as_ref())
+        && permissions.may_control_task(annotations, service.task_spec())
 }
 
 /// Renders the service spec in the format of `service inspect`. The spec is requested as the user, so the managers
@@ -142,6 +148,7 @@ pub async fn usage(
         }
         Err(status) => return Err(client.classify_error(status).await),
     };
+
     // The usage page has no event stream that would keep the cache synchronized.
     let _subscriber = cache.subscribe_when_ready().await;
     Ok(charts(&cache.read(), response, query))
@@ -152,26 +159,29 @@ fn charts(cluster: &ClusterState, mut usage: GetUsageResponse, query: &UsageQuer
     let newest = usage.nodes.iter().filter_map(|series| series.samples.last()?.timestamp);
     let Some(end) = newest.map(|at| at.seconds).max() else { return no_samples() };
     let axis = TimeAxis { range: query.range, end };
+
     if !query.service.is_empty() {
         let id = cluster.service(&query.service).map(|service| &service.id);
-        let series = usage.services.iter().find(|series| Some(&series.id) == id);
-        return series.map_or_else(no_samples, |s| chart_row(cluster, "", s, false, axis));
+        return match usage.services.iter().find(|series| Some(&series.id) == id) {
+            Some(series) => chart_row(cluster, "", series, false, axis),
+            None => no_samples(),
+        };
     }
     if !query.node.is_empty() {
-        let series = usage.nodes.iter().find(|series| series.id == query.node);
-        return series.map_or_else(no_samples, |s| chart_row(cluster, "", s, true, axis));
+        return match usage.nodes.iter().find(|series| series.id == query.node) {
+            Some(series) => chart_row(cluster, "", series, true, axis),
+            None => no_samples(),
+        };
     }
-    let order: Vec<&str> =
-        cluster.sorted_nodes().into_iter().map(|node| node.id.as_str()).collect();
-    let position = |id: &str| order.iter().position(|node_id| *node_id == id);
-    usage.nodes.retain(|series| position(&series.id).is_some());
-    usage.nodes.sort_by_key(|series| position(&series.id));
-    let cpu_usage =
-        |series: &UsageSeries| series.samples.last().map_or(0, |sample| sample.nano_cpus);
+
+    let nodes = cluster.sorted_nodes();
+    usage.nodes.retain(|series| nodes.iter().any(|node| node.id == series.id));
+    usage.nodes.sort_by_key(|series| nodes.iter().position(|node| node.id == series.id));
+
     usage.services.retain(|series| cluster.services.contains_key(&series.id));
-    usage.services.sort_by_key(|series| std::cmp::Reverse(cpu_usage(series)));
+    usage.services.sort_by_key(|series| std::cmp::Reverse(latest_cpu_usage(series)));
     usage.services.truncate(MAX_CHARTED_SERVICES);
-    let name = |id: &str| cluster.services.get(id).map_or("", |service| service.spec_name());
+
     html! {
         h2 { "Nodes" }
         @for series in &usage.nodes {
@@ -179,9 +189,14 @@ fn charts(cluster: &ClusterState, mut usage: GetUsageResponse, query: &UsageQuer
         }
         @if !usage.services.is_empty() { h2 { "Services" } }
         @for series in &usage.services {
-            (chart_row(cluster, name(&series.id), series, false, axis))
+            @let name = cluster.services.get(&series.id).map_or("", Service::spec_name);
+            (chart_row(cluster, name, series, false, axis))
         }
     }
+}
+
+fn latest_cpu_usage(series: &UsageSeries) -> u64 {
+    series.samples.last().map_or(0, |sample| sample.nano_cpus)
 }
 
 fn no_samples() -> Markup {
@@ -201,11 +216,13 @@ fn chart_row(
     is_node: bool,
     axis: TimeAxis,
 ) -> Markup {
-    let node = cluster.nodes.get(&series.id).filter(|_| is_node);
+    let node = if is_node { cluster.nodes.get(&series.id) } else { None };
     let capacity = node.and_then(|node| node.description.as_ref()?.resources.clone());
     let capacity = capacity.unwrap_or_default();
-    let (cpus, memory) = (capacity.nano_cpus.unsigned_abs(), capacity.memory_bytes.unsigned_abs());
+    let cpus = capacity.nano_cpus.unsigned_abs();
+    let memory = capacity.memory_bytes.unsigned_abs();
     let disk = series.samples.last().map_or(0, |sample| sample.disk_total);
+
     let chart = |title, unit, capacity: u64, value: fn(&UsageSample) -> u64| {
         Chart { title, unit, capacity, value }.render(&series.samples, axis)
     };

@@ -124,15 +124,18 @@ impl Chart {
     /// Renders the chart, with the latest value in the caption. For assistive technology, the plot is a slider that selects
     /// a point; `charts.js` implements it.
     pub fn render(&self, samples: &[UsageSample], axis: TimeAxis) -> Markup {
-        let to_point =
-            |sample: &UsageSample| Some((sample.timestamp?.seconds, (self.value)(sample)));
-        let segments = segments(samples.iter().filter_map(to_point), axis);
+        let points = samples
+            .iter()
+            .filter_map(|sample| Some((sample.timestamp?.seconds, (self.value)(sample))));
+        let segments = segments(points, axis);
         let values: Vec<u64> = segments.iter().flatten().map(|(_, value)| *value).collect();
         let peak = values.iter().copied().max().unwrap_or(0);
         let limit = if self.capacity > 0 { self.capacity } else { self.unit.axis_limit(peak) };
+
         let newest = self.unit.format(samples.last().map_or(0, self.value));
         let labels: Vec<String> = values.iter().map(|value| self.unit.format(*value)).collect();
         let last = labels.len().saturating_sub(1);
+
         html! {
             figure.chart {
                 figcaption {
@@ -163,12 +166,15 @@ impl Chart {
 fn segments(points: impl Iterator<Item = Point>, axis: TimeAxis) -> Vec<Vec<Point>> {
     let points: Vec<Point> = points.filter(|(at, _)| *at >= axis.start()).collect();
     let gap = if axis.range == Range::Day { DAY_GAP_SECONDS } else { GAP_SECONDS };
-    let bucket = |point: &Point| point.0 / (axis.range.seconds() / MAX_POINTS);
-    let downsample = |segment: &[Point]| {
-        let buckets = segment.chunk_by(|a, b| bucket(a) == bucket(b));
-        buckets.filter_map(|points| points.iter().copied().max_by_key(|point| point.1)).collect()
-    };
-    points.chunk_by(|a, b| b.0 - a.0 <= gap).map(downsample).collect()
+    let bucket_seconds = axis.range.seconds() / MAX_POINTS;
+
+    let segments = points.chunk_by(|(earlier, _), (later, _)| later - earlier <= gap);
+    segments.map(|segment| downsample(segment, bucket_seconds)).collect()
+}
+
+fn downsample(points: &[Point], bucket_seconds: i64) -> Vec<Point> {
+    let buckets = points.chunk_by(|(a, _), (b, _)| a / bucket_seconds == b / bucket_seconds);
+    buckets.filter_map(|bucket| bucket.iter().copied().max_by_key(|(_, value)| *value)).collect()
 }
 
 /// Builds the SVG path. Each segment starts with a line of zero length, so that a single point is drawn as a dot.

@@ -100,14 +100,13 @@ impl Server {
         let live_views = LiveViews::start(ClusterCache::start(config.connection));
         let cookie_name = format!("swarm-{}", &random_id()[..8]);
         let ServerConfig { allowed_hosts, deployer, authenticator, .. } = config;
-        let (sessions, busy_permits, terminal_permits) = Default::default();
-        let challenges = Challenges::new();
+
         Self(Arc::new(Inner {
             live_views,
-            sessions,
-            challenges,
-            busy_permits,
-            terminal_permits,
+            sessions: Sessions::default(),
+            challenges: Challenges::new(),
+            busy_permits: Permits::default(),
+            terminal_permits: Permits::default(),
             allowed_hosts,
             deployer,
             authenticator,
@@ -144,6 +143,7 @@ impl Server {
     {
         let router = self.router().layer(Extension(RemoteAddr(remote_addr))).layer(Extension(busy));
         let router = router.merge(routes);
+
         let serving = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)
@@ -199,6 +199,7 @@ impl Server {
         let cluster = if name.is_empty() { "swarm" } else { &name };
         let theme = auth::cookie(headers, "theme").unwrap_or_default();
         let layout = Layout { cluster, theme: &theme, ..layout };
+
         let mut response = Html(layout.render(user, main)).into_response();
         // The terminal emulator generates inline styles.
         if layout.styles.contains(&"xterm.css") {
@@ -219,6 +220,7 @@ async fn view_page(
     let title = view.title(&server.0.live_views.cache().read());
     let panels = page::panels(&view, &server.0.live_views.cache().read(), &user.permissions);
     let main = maud::html! { (page::live_page(&view, &title, &state, &content)) (panels) };
+
     let (scripts, styles): (&[&str], &[&str]) = match view {
         View::Map | View::Services | View::Events => (&["map.js"], &[]),
         View::Service(_) => (&["logs.js", "charts.js"], &["objects.css"]),
@@ -228,6 +230,7 @@ async fn view_page(
         View::Volumes => (&["objects.js"], &["objects.css"]),
         View::Task(_) => (&["xterm.js", "xterm-fit.js", "logs.js", "terminal.js"], &["xterm.css"]),
     };
+
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
     Ok(server.render_page(layout, &user, &headers, &main))
 }
@@ -296,6 +299,7 @@ async fn log_events(
             None => return Err(HttpError::not_found()),
         }
     }
+
     let after = last_event_id(&headers).and_then(|id| id.parse().ok()).or(query.after);
     let lines = logs::follow(&user.connection.client(), selector, after).await?;
     Ok(sse_response(user, lines))
@@ -333,6 +337,7 @@ impl Server {
             );
             return upgrade.on_upgrade(|socket| terminal::close(socket, reason));
         };
+
         let client = user.connection.client();
         upgrade.on_upgrade(|socket| async move {
             tokio::select! {
@@ -356,7 +361,8 @@ async fn run_service_action(
     Path((name, action)): Path<(String, String)>,
     Form(form): Form<ActionForm>,
 ) -> Result<String, HttpError> {
-    let action = ServiceAction::parse(&action, &form.value).map_err(HttpError::invalid)?;
+    let action = ServiceAction::parse(&action, &form.value)
+        .map_err(|error| HttpError::invalid(error.to_string()))?;
     Ok(action.execute(&user.connection.client(), &name).await?)
 }
 
@@ -402,14 +408,12 @@ async fn panel_settings(
 
 async fn serve_asset(Path(name): Path<String>) -> Result<Response, HttpError> {
     let asset = ASSETS.iter().find(|asset| asset.name == name).ok_or_else(HttpError::not_found)?;
-    let mut response = (
-        [
-            (CONTENT_TYPE, asset.content_type),
-            (CACHE_CONTROL, "public, max-age=31536000, immutable"),
-        ],
-        asset.data,
-    )
-        .into_response();
+
+    let headers = [
+        (CONTENT_TYPE, asset.content_type),
+        (CACHE_CONTROL, "public, max-age=31536000, immutable"),
+    ];
+    let mut response = (headers, asset.data).into_response();
     if asset.is_gzip {
         response
             .headers_mut()

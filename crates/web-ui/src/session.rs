@@ -185,6 +185,7 @@ impl Sessions {
             let has_page_key = is_same_secret(&session.page_key, page_key);
             return Some(Authenticated { user: session.user.clone(), has_page_key });
         }
+
         state.sessions.remove(cookie);
         None
     }
@@ -204,10 +205,14 @@ impl SessionState {
         {
             self.sessions.remove(&cookie);
         }
+
         let is_closed = Arc::new(AtomicBool::new(false));
-        let (closed, is_revoked) = (is_closed.clone(), user.is_revoked.clone());
+        let closed = is_closed.clone();
+        let is_revoked = user.is_revoked.clone();
         let user = user.with_revocation(move || closed.load(Ordering::Relaxed) || is_revoked());
-        let (cookie, page_key) = (random_id(), random_id());
+
+        let cookie = random_id();
+        let page_key = random_id();
         let session =
             Session { user, page_key: page_key.clone(), last_seen: Instant::now(), is_closed };
         self.sessions.insert(cookie.clone(), session);
@@ -221,6 +226,7 @@ impl SessionState {
         for Session { user, .. } in self.sessions.values() {
             *counts.entry(&user.name).or_default() += 1;
         }
+
         let (top_user, _) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let candidates = self.sessions.iter().filter(|(_, session)| session.user.name == top_user);
         candidates.min_by_key(|(_, session)| session.last_seen).map(|(cookie, _)| cookie.clone())

@@ -6,11 +6,13 @@
 //! - [`history`]: revisions and rollbacks; [`plan`]: the effect of a deployment or rollback.
 //! - [`editor`], [`draft`], [`deployer`]: editing and deploying Compose files.
 //! - [`git`], [`follow`]: the status and the settings of a followed repository.
+//! - [`form`]: the fields that the editor and the follow form submit.
 
 pub mod deployer;
 pub mod draft;
 pub mod editor;
 pub mod follow;
+pub mod form;
 pub mod git;
 pub mod history;
 pub mod list;
@@ -132,8 +134,12 @@ pub fn latest_revision(stack: &GetStackResponse) -> u64 {
 }
 
 /// Appends the managers' warnings to a status message.
-pub fn with_warnings(message: String, warnings: &[String]) -> String {
-    warnings.iter().fold(message, |text, warning| format!("{text}; {warning}"))
+pub fn with_warnings(mut message: String, warnings: &[String]) -> String {
+    for warning in warnings {
+        message.push_str("; ");
+        message.push_str(warning);
+    }
+    message
 }
 
 #[cfg(test)]

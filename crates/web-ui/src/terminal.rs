@@ -76,6 +76,7 @@ impl ExecClient {
     async fn relay(&self, socket: &mut WebSocket, exec_id: &str, stream: TokioIo<Upgraded>) {
         let (mut output, mut input) = split(stream);
         let (mut sender, mut receiver) = socket.split();
+
         let copy_output = async {
             let mut buffer = vec![0; BUFFER_SIZE];
             while let Ok(len @ 1..) = output.read(&mut buffer).await {
@@ -85,23 +86,23 @@ impl ExecClient {
                 }
             }
         };
+
         let copy_input = async {
             while let Some(Ok(message)) = receiver.next().await {
-                let is_closed = match message {
-                    Message::Binary(keys) => input.write_all(&keys).await.is_err(),
-                    Message::Text(size) => {
-                        self.resize(exec_id, size.as_str()).await;
-                        false
+                match message {
+                    Message::Binary(keys) => {
+                        if input.write_all(&keys).await.is_err() {
+                            return;
+                        }
                     }
-                    Message::Ping(_) | Message::Pong(_) => false,
+                    Message::Text(size) => self.resize(exec_id, size.as_str()).await,
+                    Message::Ping(_) | Message::Pong(_) => {}
                     // Closing the terminal causes the shell to exit.
-                    Message::Close(_) => true,
-                };
-                if is_closed {
-                    return;
+                    Message::Close(_) => return,
                 }
             }
         };
+
         tokio::select! {
             () = copy_output => {}
             () = copy_input => {}
@@ -111,12 +112,13 @@ impl ExecClient {
     /// Resizes the terminal. `size` has the format `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
     async fn resize(&self, exec_id: &str, size: &str) {
         let mut numbers = size.split(' ').map(|field| field.parse::<u16>().unwrap_or(0));
-        let (Some(width @ 1..=MAX_DIMENSION), Some(height @ 1..=MAX_DIMENSION)) =
-            (numbers.next(), numbers.next())
-        else {
-            return;
-        };
-        let _ = self.engine.resize("exec", exec_id, [height, width]).await;
+        let width = numbers.next().unwrap_or(0);
+        let height = numbers.next().unwrap_or(0);
+
+        let valid = 1..=MAX_DIMENSION;
+        if valid.contains(&width) && valid.contains(&height) {
+            let _ = self.engine.resize("exec", exec_id, [height, width]).await;
+        }
     }
 
     /// Returns a message that describes the shell's exit status.

@@ -53,6 +53,7 @@ impl View {
             ("task", Some(id)) => Self::Task(id.to_owned()),
             _ => return None,
         };
+
         segments.next().is_none().then_some(view)
     }
 
@@ -94,8 +95,13 @@ impl View {
             Some(Coverage::Loading) => "Loading tasks…",
             Some(Coverage::TooLarge) => "Too many tasks to display. Use swarmctl to list them.",
         };
-        let is_task = matches!(self, Self::Task(_));
-        content.fragments.retain(|fragment| !is_task && fragment.id != "tasks");
+
+        // The note replaces the table of tasks. On a task's page, it replaces everything.
+        if matches!(self, Self::Task(_)) {
+            content.fragments.clear();
+        } else {
+            content.fragments.retain(|fragment| fragment.id != "tasks");
+        }
         content.with("tasks", html! { section.tasks #tasks { p.muted { (note) } } })
     }
 

@@ -38,6 +38,7 @@ impl<'a> ServiceSummary<'a> {
         let rollout = self.rollout?;
         let progress = format!("{} of {} done", rollout.done, rollout.total);
         let is_updating = self.service.update_state() == UpdateState::Updating;
+
         match rollout.state() {
             State::Progressing if is_updating => Some(format!("updating, {progress}")),
             State::Progressing | State::Converged => None,

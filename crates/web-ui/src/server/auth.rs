@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, HeaderName, ORIGIN, REFERRER_POLICY,
-    UPGRADE, X_CONTENT_TYPE_OPTIONS,
+    AsHeaderName, CACHE_CONTROL, CONTENT_SECURITY_POLICY, COOKIE, HOST, HeaderName, ORIGIN,
+    REFERRER_POLICY, UPGRADE, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
@@ -42,6 +42,7 @@ pub async fn require_auth(
         Err(HttpError(StatusCode::UNAUTHORIZED, _)) => server.login_required(),
         Err(error) => error.into_response(),
     };
+
     let headers = response.headers_mut();
     let defaults: [(HeaderName, &'static str); 4] = [
         (CACHE_CONTROL, "no-store"),
@@ -62,11 +63,13 @@ async fn run_authorized(server: &Server, request: Request, next: Next) -> Respon
     let user = request.extensions().get::<User>();
     let permit = user.and_then(|user| server.0.busy_permits.try_acquire(&user.name));
     let Some((busy, permit)) = busy.zip(permit) else { return next.run(request).await };
+
     busy.0.store(true, Ordering::Relaxed);
     let response = next.run(request).await;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response;
     }
+
     let guard = BusyGuard { busy, _permit: permit };
     response.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -128,23 +131,26 @@ impl Server {
         let Some(authenticator) = &self.0.authenticator else {
             return self.0.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));
         };
-        let authority = host.parse::<Authority>().ok().filter(|_| !host.contains('@'));
-        authority.is_some_and(|parsed| {
-            authenticator.is_server_name(parsed.host().trim_matches(['[', ']']))
-        })
+
+        // `Authority` would accept and ignore user information, as in `evil@m1`.
+        if host.contains('@') {
+            return false;
+        }
+        let Ok(authority) = host.parse::<Authority>() else { return false };
+        authenticator.is_server_name(authority.host().trim_matches(['[', ']']))
     }
 
+    /// Applies the checks in order, and adds the user to the request unless its path is public.
     fn authorize(&self, request: &mut Request) -> Result<(), HttpError> {
-        let reject = |status, message: &str| Err(HttpError(status, message.to_owned()));
         let headers = request.headers();
-        let header = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let authority = request.uri().authority().map(|authority| authority.as_str());
-        let host = header(HOST).or(authority).unwrap_or_default();
+        let host = header_text(headers, HOST).or(authority).unwrap_or_default();
         if !self.is_allowed_host(host) {
             return reject(StatusCode::MISDIRECTED_REQUEST, "invalid Host header");
         }
+
         let is_safe_method = matches!(*request.method(), Method::GET | Method::HEAD);
-        let is_same_origin = header(ORIGIN)
+        let is_same_origin = header_text(headers, ORIGIN)
             .and_then(|origin| origin.split_once("://"))
             .is_some_and(|(_, origin)| origin == host);
         let passes_csrf_check = is_same_origin && headers.contains_key(PAGE_KEY_HEADER);
@@ -154,23 +160,35 @@ impl Server {
         if headers.contains_key(UPGRADE) && !is_same_origin {
             return reject(StatusCode::FORBIDDEN, "cross-origin connections are not allowed");
         }
+
         let path = request.uri().path();
         if ["/login", "/login/challenge"].contains(&path) || path.starts_with("/assets/") {
             return Ok(());
         }
-        let key = headers.get(PAGE_KEY_HEADER).and_then(|key| key.to_str().ok());
+
+        let key = header_text(headers, PAGE_KEY_HEADER);
         let key = key.or_else(|| key_from_query(request.uri().query())).unwrap_or_default();
         let session = cookie(headers, &self.0.cookie_name);
         let Some(auth) = session.and_then(|session| self.0.sessions.authenticate(&session, key))
         else {
             return reject(StatusCode::UNAUTHORIZED, "authentication required");
         };
+
         let is_page_load =
             is_safe_method && !headers.contains_key(UPGRADE) && allows_cookie_only(path);
         if !is_page_load && !auth.has_page_key {
             return reject(StatusCode::FORBIDDEN, "missing or invalid page key: log in at /login");
         }
+
         request.extensions_mut().insert(auth.user);
         Ok(())
     }
+}
+
+fn header_text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn reject(status: StatusCode, message: &str) -> Result<(), HttpError> {
+    Err(HttpError(status, message.to_owned()))
 }

@@ -19,6 +19,7 @@ pub async fn enforce(request: Request, next: Next) -> Response {
             .account(Caller::new(Tier::Browser, format!("user {}", user.name))),
         None => address_account,
     };
+
     let served = account.serve(Protocol::Http, request, |request| next.run(request.map(Body::new)));
     match served.await {
         Ok(response) => response.map(Body::new),

@@ -35,8 +35,23 @@ pub trait Authenticator: Send + Sync {
     /// Returns whether the server certificate is valid for `name`, a DNS name or an IP address.
     fn is_server_name(&self, name: &str) -> bool;
 
-    /// Verifies a proof received from `remote_addr`. Returns the user, or the reason for denying the login.
-    fn authenticate(&self, proof: &Proof, remote_addr: Option<SocketAddr>) -> Result<User, String>;
+    /// Verifies a proof received from `remote_addr`, and returns its user.
+    fn authenticate(
+        &self,
+        proof: &Proof,
+        remote_addr: Option<SocketAddr>,
+    ) -> Result<User, AuthenticationError>;
+}
+
+/// The reason why an [`Authenticator`] denies a login. The login page displays it.
+#[derive(Debug, thiserror::Error)]
+pub enum AuthenticationError {
+    /// The certificate is malformed, or the signature was not made with its key.
+    #[error(transparent)]
+    InvalidProof(Box<dyn std::error::Error + Send + Sync>),
+    /// The certificate does not belong to a current client.
+    #[error("this client has been removed from the cluster or has expired")]
+    UnknownClient,
 }
 
 /// The form that the login page submits.
@@ -94,19 +109,25 @@ impl Challenges {
     pub fn redeem(&self, challenge: &str, client: &str) -> Result<(), LoginError> {
         let mut used = self.used.lock();
         let now = self.started_at.elapsed();
-        let issued = self.issued_at(challenge).filter(|issued| *issued <= now);
-        let expiry = issued.map(|issued| issued + CHALLENGE_LIFETIME);
-        let expiry = expiry.filter(|expiry| now < *expiry).ok_or(LoginError::InvalidChallenge)?;
+
+        let issued = self.issued_at(challenge).ok_or(LoginError::InvalidChallenge)?;
+        if issued > now || issued + CHALLENGE_LIFETIME <= now {
+            return Err(LoginError::InvalidChallenge);
+        }
+
         used.retain(|_, challenges| {
             challenges.retain(|_, expiry| now < *expiry);
             !challenges.is_empty()
         });
+
         let used = used.entry(client.to_owned()).or_default();
         if used.len() >= MAX_RECENT_LOGINS {
             return Err(LoginError::RateLimited);
         }
-        used.insert(challenge.to_owned(), expiry)
-            .map_or(Ok(()), |_| Err(LoginError::InvalidChallenge))
+        match used.insert(challenge.to_owned(), issued + CHALLENGE_LIFETIME) {
+            Some(_) => Err(LoginError::InvalidChallenge),
+            None => Ok(()),
+        }
     }
 
     fn issued_at(&self, challenge: &str) -> Option<Duration> {

@@ -17,7 +17,8 @@ pub(super) async fn preview(
     Extension(user): Extension<User>,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Result<Html<String>, HttpError> {
-    let (client, draft) = (user.connection.client(), parse(&user, &fields)?);
+    let client = user.connection.client();
+    let draft = parse(&user, &fields)?;
     Ok(Html(server.0.deployer.preview(&client, &draft).await?.into_string()))
 }
 
@@ -27,7 +28,9 @@ pub(super) async fn apply(
     Extension(user): Extension<User>,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Result<String, HttpError> {
-    let (client, draft) = (user.connection.client(), parse(&user, &fields)?);
+    let client = user.connection.client();
+    let draft = parse(&user, &fields)?;
+
     let result = server.0.deployer.apply(&client, &draft).await?;
     let message = format!("Deployed revision {} of {}", result.revision, draft.stack());
     Ok(with_warnings(message, &result.warnings))
@@ -35,11 +38,13 @@ pub(super) async fn apply(
 
 /// Parses the form. A conversion can be expensive, so users that the managers would deny cannot start one.
 fn parse(user: &User, fields: &[(String, String)]) -> Result<Draft, HttpError> {
-    let draft = Draft::parse(fields).map_err(HttpError::invalid)?;
+    let draft = Draft::parse(fields).map_err(|error| HttpError::invalid(error.to_string()))?;
     if user.permissions.may_change(draft.stack()) {
         return Ok(draft);
     }
-    let (stack, role) = (draft.stack(), user.permissions.describe());
+
+    let stack = draft.stack();
+    let role = user.permissions.describe();
     Err(HttpError(
         StatusCode::FORBIDDEN,
         format!("your role ({role}) may not change stack {stack}"),

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Html, IntoResponse, Response};
 use serde::Deserialize;
 
-use super::challenge::{LoginError, LoginForm};
+use super::challenge::LoginForm;
 use super::error::HttpError;
 use super::{RemoteAddr, Server, auth};
 use crate::page;
@@ -26,6 +26,7 @@ pub(super) async fn with_token(
     if token.key.is_empty() {
         return server.login_required();
     }
+
     match server.0.sessions.redeem_token(&token.key) {
         Ok(session) => {
             let page = Html(page::post_login_page(&session.page_key));
@@ -52,17 +53,20 @@ pub(super) async fn with_signature(
     Form(form): Form<LoginForm>,
 ) -> Result<Response, HttpError> {
     let authenticator = server.0.authenticator.as_ref().ok_or_else(HttpError::not_found)?;
-    let denied = |error: LoginError| HttpError(StatusCode::FORBIDDEN, error.to_string());
+
     // The auth middleware has already validated the host against the certificate.
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let proof = form.proof(host).map_err(denied)?;
-    let user = authenticator
-        .authenticate(&proof, remote_addr)
-        .map_err(|reason| HttpError(StatusCode::FORBIDDEN, reason))?;
+    let user = authenticator.authenticate(&proof, remote_addr).map_err(denied)?;
     server.0.challenges.redeem(&form.challenge, &user.name).map_err(denied)?;
+
     let session = server.0.sessions.open(user);
     Ok(([(SET_COOKIE, session_cookie_header(&server, &session.cookie))], session.page_key)
         .into_response())
+}
+
+fn denied(reason: impl std::error::Error) -> HttpError {
+    HttpError(StatusCode::FORBIDDEN, reason.to_string())
 }
 
 /// `POST /logout`

@@ -34,10 +34,11 @@ use super::Server;
 
 /// Returns the routes of the pages, their panels and their actions.
 pub fn router() -> Router<Server> {
-    let pages = frame::PAGES.iter();
-    let pages =
-        pages.fold(Router::new(), |router, page| router.route(page.route, get(frame::show)));
-    pages.route("/search", get(frame::show_search)).merge(panels()).merge(actions())
+    let mut router = Router::new();
+    for page in &frame::PAGES {
+        router = router.route(page.route, get(frame::show));
+    }
+    router.route("/search", get(frame::show_search)).merge(panels()).merge(actions())
 }
 
 fn panels() -> Router<Server> {

@@ -73,6 +73,7 @@ fn form_page(
     if !user.permissions.may_operate() {
         return forbidden(user);
     }
+
     let main = html! {
         div.page-header { h1 { a.parent href="/stacks" { "Stacks" } " " (title) } }
         (form)
@@ -122,11 +123,14 @@ async fn section_page(
     Query(query): Query<RevisionQuery>,
     headers: HeaderMap,
 ) -> Result<Response, HttpError> {
-    let section = Section::parse(&section).filter(|_| is_path_segment(&name));
-    let section = section.ok_or_else(HttpError::not_found)?;
+    if !is_path_segment(&name) {
+        return Err(HttpError::not_found());
+    }
+    let section = Section::parse(&section).ok_or_else(HttpError::not_found)?;
     if section.is_change() && !user.permissions.may_change(&name) {
         return Ok(forbidden(&user));
     }
+
     Ok(render(&server, &user, &headers, &name, &section.page(&name, query.revision)))
 }
 
@@ -134,7 +138,8 @@ async fn list_panel(
     State(server): State<Server>,
     Extension(user): Extension<User>,
 ) -> Result<Html<String>, HttpError> {
-    let (client, cache) = (user.connection.client(), server.0.live_views.cache());
+    let client = user.connection.client();
+    let cache = server.0.live_views.cache();
     Ok(fragment_response(list::panel(&client, cache, &user.permissions).await?))
 }
 
@@ -162,8 +167,10 @@ async fn section_panel(
     Path((name, section)): Path<(String, String)>,
     Query(RevisionQuery { revision, .. }): Query<RevisionQuery>,
 ) -> Result<Html<String>, HttpError> {
-    let (client, permissions) = (user.connection.client(), &user.permissions);
+    let client = user.connection.client();
+    let permissions = &user.permissions;
     let load = || stack::get(&client, &name, revision);
+
     let markup = match Section::parse(&section).ok_or_else(HttpError::not_found)? {
         Section::Source => source::render(&load().await?, revision),
         Section::Edit => editor::for_stack(&name, &load().await?, permissions),
@@ -183,9 +190,12 @@ async fn follow_repository(
     Extension(user): Extension<User>,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> Result<String, HttpError> {
-    let request = follow::parse(&fields).map_err(HttpError::invalid)?;
-    let (client, message) = (user.connection.client(), format!("Following {}", request.stack));
-    Ok(stack::with_warnings(message, &call!(client, follow_stack, request)?.warnings))
+    let request = follow::parse(&fields).map_err(|error| HttpError::invalid(error.to_string()))?;
+    let message = format!("Following {}", request.stack);
+
+    let client = user.connection.client();
+    let response = call!(client, follow_stack, request)?;
+    Ok(stack::with_warnings(message, &response.warnings))
 }
 
 async fn run_action(
@@ -193,7 +203,9 @@ async fn run_action(
     Path((name, action)): Path<(String, String)>,
     Query(query): Query<RevisionQuery>,
 ) -> Result<String, HttpError> {
-    let (client, stack) = (user.connection.client(), name.clone());
+    let client = user.connection.client();
+    let stack = name.clone();
+
     let outcome = match action.as_str() {
         "rollback" => return roll_back(&client, stack, query).await,
         "remove" => return remove(&client, stack).await,
@@ -218,6 +230,7 @@ async fn roll_back(
     if query.state.is_empty() {
         return Err(HttpError::invalid("preview the rollback before you apply it".into()));
     }
+
     let message = format!("Rolled back {stack} to revision {}", query.revision);
     let request =
         RollbackStackRequest { stack, revision: query.revision, expected_state: query.state };

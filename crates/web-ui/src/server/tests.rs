@@ -177,7 +177,11 @@ impl Authenticator for AnySignature {
         ["m1", "::1"].contains(&name)
     }
 
-    fn authenticate(&self, _: &Proof, _: Option<SocketAddr>) -> Result<User, String> {
+    fn authenticate(
+        &self,
+        _: &Proof,
+        _: Option<SocketAddr>,
+    ) -> Result<User, crate::AuthenticationError> {
         Ok(self.0.clone())
     }
 }

@@ -68,6 +68,7 @@ impl Deployer {
         let hash = request_hash(&request);
         let sources = request.spec.as_ref().map(|spec| spec.sources.clone()).unwrap_or_default();
         let response = StackChange::Deploy(request).simulate(client).await?;
+
         // Read after the dry run, so that a concurrent change invalidates the token.
         let current = match get(client, draft.stack(), 0).await {
             Err(CallError::Rejected(status)) if status.code() == Code::NotFound => None,
@@ -80,6 +81,7 @@ impl Deployer {
             Some(stack) => source_diff::compute(editable_files(&stack.sources), sources).await,
             None => source_diff::compute(Vec::new(), sources).await,
         };
+
         let result = response.stack.clone().unwrap_or_default();
         let latest = current.as_ref().map_or(0, latest_revision);
         Ok(html! {
@@ -105,10 +107,12 @@ impl Deployer {
     ) -> Result<StackResult, DraftError> {
         let token = draft.preview.split_once('.').filter(|(_, state)| !state.is_empty());
         let (hash, state) = token.ok_or(DraftError::NotPreviewed)?;
+
         let (request, _) = self.prepare(client, draft).await?;
         if request_hash(&request) != hash {
             return Err(DraftError::ChangedSincePreview);
         }
+
         let request = ApplyStackRequest { expected_state: state.to_owned(), ..request };
         Ok(StackChange::Deploy(request).commit(client).await?)
     }
@@ -123,12 +127,14 @@ impl Deployer {
         if !stack.builds.is_empty() {
             keep_built_images(&mut stack, &list_services(client, draft.stack()).await?)?;
         }
+
         let request = ApplyStackRequest {
             spec: Some(stack.spec),
             prune: draft.prune,
             keep_omitted_files: true,
             ..ApplyStackRequest::default()
         };
+
         let resolve_image =
             if draft.update_images { ResolveImage::Always } else { ResolveImage::Changed };
         let pipeline =
@@ -170,7 +176,8 @@ pub(super) fn keep_built_images(
     existing: &[Service],
 ) -> Result<(), DraftError> {
     for build in &stack.builds {
-        let spec = stack.spec.services.get_mut(build.index).and_then(|s| s.spec.as_mut());
+        let spec =
+            stack.spec.services.get_mut(build.index).and_then(|service| service.spec.as_mut());
         let image = spec.and_then(|spec| keep_image(spec, existing));
         let image = image.ok_or_else(|| DraftError::Build(build.location.clone()))?;
         stack.warnings.push(format!(
@@ -186,9 +193,12 @@ fn keep_image(spec: &mut ServiceSpec, existing: &[Service]) -> Option<String> {
     let stored = existing.iter().find(|service| service.spec_name() == spec.name())?;
     let image = PinnedImage::from_spec(stored.spec.as_ref()?)?;
     image.apply(spec);
-    let labels = [IMAGE_LABEL, BUILD_LABEL].into_iter();
-    let labels =
-        labels.filter_map(|key| Some((key.to_owned(), stored.labels()?.get(key)?.clone())));
-    spec.annotations.get_or_insert_default().labels.extend(labels);
+
+    let labels = &mut spec.annotations.get_or_insert_default().labels;
+    for key in [IMAGE_LABEL, BUILD_LABEL] {
+        if let Some(value) = stored.labels().and_then(|labels| labels.get(key)) {
+            labels.insert(key.to_owned(), value.clone());
+        }
+    }
     Some(image.reference)
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use swarm_api::ComposeFile;
 use swarm_stack_source::{ConvertRequest, LoadOptions};
 
-/// Maximum number of files in a draft.
-const MAX_FILES: usize = 256;
+use super::form::{Fields, FormError, MAX_FILES, parse_variables};
+
 /// Name of a file that was deployed from the standard input.
 const STDIN_NAME: &str = "<stdin>";
 /// Name of the first file of a new stack.
@@ -27,39 +27,41 @@ pub struct Draft {
 
 impl Draft {
     /// Parses the fields of the form, in which `name`, `kind` and `text` are repeated for each file.
-    pub fn parse(fields: &[(String, String)]) -> Result<Self, String> {
-        let all = |name: &'static str| {
-            fields.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
-        };
-        let first = |name: &'static str| all(name).next().unwrap_or_default();
-        let stack = first("stack").trim().to_owned();
-        swarm_api::name::validate_service(&stack)
-            .map_err(|error| format!("invalid stack name: {error}"))?;
-        let (mut top_level, mut contents) = (Vec::new(), BTreeMap::new());
-        for ((name, kind), text) in all("name").map(str::trim).zip(all("kind")).zip(all("text")) {
-            if name.is_empty() || contents.insert(name.to_owned(), text.to_owned()).is_some() {
-                return Err(format!("invalid file name {name:?}: each file needs a unique name"));
+    pub fn parse(fields: &[(String, String)]) -> Result<Self, FormError> {
+        let fields = Fields(fields);
+        let stack = fields.trimmed("stack").to_owned();
+        swarm_api::name::validate_service(&stack).map_err(FormError::StackName)?;
+
+        let mut top_level = Vec::new();
+        let mut contents = BTreeMap::new();
+        let names = fields.all("name").map(str::trim);
+        for ((name, kind), text) in names.zip(fields.all("kind")).zip(fields.all("text")) {
+            if name.is_empty() || contents.contains_key(name) {
+                return Err(FormError::FileName(name.to_owned()));
             }
-            top_level.extend((kind == "compose").then(|| name.to_owned()));
+            contents.insert(name.to_owned(), text.to_owned());
+            if kind == "compose" {
+                top_level.push(name.to_owned());
+            }
         }
         if top_level.is_empty() || contents.len() > MAX_FILES {
-            return Err(format!(
-                "expected at least one Compose file, and at most {MAX_FILES} files"
-            ));
+            return Err(FormError::FileCount);
         }
-        let profiles = first("profiles").split([',', ' ']).filter(|name| !name.is_empty());
+
+        let profiles = fields.first("profiles").split([',', ' ']).filter(|name| !name.is_empty());
         let options = LoadOptions {
             stack,
             files: top_level,
             profiles: profiles.map(str::to_owned).collect(),
-            variables: parse_variables(first("variables"))?,
+            variables: parse_variables(fields.first("variables"))?,
         };
+
         Ok(Self {
             files: ConvertRequest { options, contents },
-            prune: !first("prune").is_empty(),
-            update_images: !first("update_images").is_empty(),
-            base_revision: first("revision").parse().unwrap_or(0),
-            preview: first("preview").to_owned(),
+            prune: !fields.first("prune").is_empty(),
+            update_images: !fields.first("update_images").is_empty(),
+            base_revision: fields.first("revision").parse().unwrap_or(0),
+            preview: fields.first("preview").to_owned(),
         })
     }
 
@@ -73,21 +75,8 @@ impl Draft {
 pub fn editable_files(sources: &[ComposeFile]) -> Vec<ComposeFile> {
     let is_default_used = sources.iter().any(|file| file.name == DEFAULT_NAME);
     let mut files = sources.to_vec();
-    if let Some(file) = files.iter_mut().find(|file| file.name == STDIN_NAME && !is_default_used) {
+    if !is_default_used && let Some(file) = files.iter_mut().find(|file| file.name == STDIN_NAME) {
         DEFAULT_NAME.clone_into(&mut file.name);
     }
     files
-}
-
-/// Parses lines of the form `NAME=VALUE`. Errors do not quote the line, which can contain a secret.
-pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let lines = text.lines().map(str::trim_start).enumerate();
-    let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let parse = |(index, line): (usize, &str)| match line.split_once('=') {
-        Some((name, value)) if !name.is_empty() && !name.contains(char::is_whitespace) => {
-            Ok((name.to_owned(), value.to_owned()))
-        }
-        _ => Err(format!("variables, line {}: expected NAME=VALUE", index + 1)),
-    };
-    lines.map(parse).collect()
 }

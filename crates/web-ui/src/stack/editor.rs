@@ -33,6 +33,7 @@ pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) 
         files.push(ComposeFile { name: DEFAULT_NAME.into(), ..ComposeFile::default() });
     }
     let template = ComposeFile { referenced: true, ..ComposeFile::default() };
+
     html! {
         form #editor method="post" action="/stacks/preview" {
             input type="hidden" name="revision" value=(latest_revision(current));

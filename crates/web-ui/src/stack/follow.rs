@@ -5,8 +5,8 @@ use swarm_api::gitops::DEFAULT_INTERVAL;
 use swarm_api::{FollowSpec, GrantKind, duration, time};
 use swarm_rpc::FollowStackRequest;
 
-use super::draft::parse_variables;
 use super::editor::name_field;
+use super::form::{Fields, FormError, parse_variables};
 use crate::permissions::Permissions;
 
 /// Renders the form with the values of `spec`. If `stack` is empty, the form asks for a name.
@@ -91,36 +91,33 @@ fn checkbox(name: &str, value: &str, label: &str, is_checked: bool) -> Markup {
 }
 
 /// Converts the submitted fields. The managers validate the result.
-pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, String> {
-    let text = |name: &str| {
-        fields.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim()).to_owned()
-    };
-    let list = |name: &str| -> Vec<String> {
-        text(name).lines().map(str::trim).filter(|line| !line.is_empty()).map(Into::into).collect()
-    };
-    let interval = match text("interval").as_str() {
+pub fn parse(fields: &[(String, String)]) -> Result<FollowStackRequest, FormError> {
+    let fields = Fields(fields);
+    let interval = match fields.trimmed("interval") {
         "" => DEFAULT_INTERVAL,
-        value => duration::parse(value).map_err(|error| format!("poll interval: {error}"))?,
+        value => duration::parse(value).map_err(FormError::Interval)?,
     };
-    let grants = fields.iter().filter(|(key, _)| key == "grant").map(|(_, name)| {
-        let kind = GrantKind::ALL.into_iter().find(|kind| kind.as_str() == name);
-        kind.map(i32::from).ok_or_else(|| format!("unknown grant {name:?}"))
-    });
+
     let spec = FollowSpec {
-        url: text("url"),
-        git_ref: text("ref"),
-        paths: list("paths"),
+        url: fields.trimmed("url").to_owned(),
+        git_ref: fields.trimmed("ref").to_owned(),
+        paths: fields.lines("paths"),
         interval: Some(time::to_proto(interval)),
-        profiles: list("profiles"),
-        env: parse_variables(&text("variables"))?,
-        credentials_secret: text("credentials"),
-        known_hosts: text("known_hosts").replace('\r', ""),
-        ca_pem: text("ca").replace('\r', ""),
-        webhook_secret: text("webhook"),
-        repair_drift: !text("repair").is_empty(),
-        prune: !text("prune").is_empty(),
-        grants: grants.collect::<Result<_, _>>()?,
-        images: list("images"),
+        profiles: fields.lines("profiles"),
+        env: parse_variables(fields.trimmed("variables"))?,
+        credentials_secret: fields.trimmed("credentials").to_owned(),
+        known_hosts: fields.trimmed("known_hosts").replace('\r', ""),
+        ca_pem: fields.trimmed("ca").replace('\r', ""),
+        webhook_secret: fields.trimmed("webhook").to_owned(),
+        repair_drift: !fields.trimmed("repair").is_empty(),
+        prune: !fields.trimmed("prune").is_empty(),
+        grants: fields.all("grant").map(parse_grant).collect::<Result<_, _>>()?,
+        images: fields.lines("images"),
     };
-    Ok(FollowStackRequest { stack: text("stack"), spec: Some(spec) })
+    Ok(FollowStackRequest { stack: fields.trimmed("stack").to_owned(), spec: Some(spec) })
+}
+
+fn parse_grant(name: &str) -> Result<i32, FormError> {
+    let kind = GrantKind::ALL.into_iter().find(|kind| kind.as_str() == name);
+    kind.map(i32::from).ok_or_else(|| FormError::UnknownGrant(name.to_owned()))
 }

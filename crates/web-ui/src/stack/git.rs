@@ -93,7 +93,6 @@ fn status_properties(spec: &FollowSpec, status: &FollowStatus) -> Markup {
 }
 
 fn settings(name: &str, spec: &FollowSpec) -> Markup {
-    let yes_no = |value: bool| if value { "yes" } else { "no" }.to_owned();
     let variables: Vec<&str> = spec.env.keys().map(String::as_str).collect();
     let grants: Vec<&str> = spec.grants().map(|kind| kind.as_str()).collect();
     let webhook = (!spec.webhook_secret.is_empty()).then(|| format!("{WEBHOOK_PATH}{name}"));
@@ -109,6 +108,7 @@ fn settings(name: &str, spec: &FollowSpec) -> Markup {
         ("Grants", grants.join(", ")),
         ("Additional images", spec.images.join(", ")),
     ];
+
     html! {
         dl.properties {
             @for (label, value) in properties.iter().filter(|(_, value)| !value.is_empty()) {
@@ -118,6 +118,9 @@ fn settings(name: &str, spec: &FollowSpec) -> Markup {
     }
 }
 
+fn yes_no(value: bool) -> String {
+    if value { "yes" } else { "no" }.to_owned()
+}
 fn text_or<'a>(text: &'a str, default: &'a str) -> &'a str {
     if text.is_empty() { default } else { text }
 }

@@ -22,8 +22,8 @@ pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
             }
         };
     }
+
     let latest = latest_revision(stack);
-    let may_restore = |number: u64| may_change && (number != latest || stack.modified);
     html! {
         @if stack.modified {
             p.notice.warning {
@@ -37,7 +37,9 @@ pub fn table(name: &str, stack: &GetStackResponse, may_change: bool) -> Markup {
                 td {}
             } }
             tbody { @for revision in stack.revisions.iter().rev() {
-                (row(name, revision, revision.number == latest, may_restore(revision.number)))
+                @let is_latest = revision.number == latest;
+                @let may_restore = may_change && (!is_latest || stack.modified);
+                (row(name, revision, is_latest, may_restore))
             } }
         }
     }
@@ -78,6 +80,7 @@ pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Markup,
             }
         });
     }
+
     let request = DiffStackRequest { stack: name.to_owned(), from, to: number };
     let changes = call!(client, diff_stack, request)?.changes;
     if number == 0 {
@@ -86,6 +89,7 @@ pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Markup,
             (plan::object_changes(&changes))
         });
     }
+
     let diff = compare_sources((get(client, name, from).await?, from), (stack, number)).await;
     Ok(html! {
         h2 { "Changes from revision " (from) " to " (number) }
@@ -98,9 +102,12 @@ pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Markup
     let request =
         RollbackStackRequest { stack: name.to_owned(), revision: number, ..Default::default() };
     let response = StackChange::Rollback(request).simulate(client).await?;
-    let (current, target) = (get(client, name, 0).await?, get(client, name, number).await?);
+
+    let current = get(client, name, 0).await?;
+    let target = get(client, name, number).await?;
     let is_followed = current.follow.is_some();
     let diff = compare_sources((current, 0), (target, number)).await;
+
     let state = response.stack.as_ref().map_or("", |result| &result.base_state);
     Ok(html! {
         h2 { "Roll back to revision " (number) }

@@ -60,15 +60,18 @@ fn empty(permissions: &Permissions) -> Markup {
 /// Renders `stacks` with the health of their services.
 pub fn table(cluster: &ClusterState, stacks: &[StackSummary]) -> Markup {
     let services: HashMap<&str, Vec<&Service>> = cluster.stacks().into_iter().collect();
-    let health =
-        |name: &str| StackHealth::new(cluster, services.get(name).map_or(&[][..], Vec::as_slice));
+    let rows = stacks.iter().map(|stack| {
+        let services = services.get(stack.name.as_str()).map_or(&[][..], Vec::as_slice);
+        row(stack, &StackHealth::new(cluster, services))
+    });
+
     html! {
         table {
             thead { tr {
                 th { "Stack" } th { "Health" } th.num { "Services" } th.num { "Running tasks" }
                 th.num { "Revision" } th { "Git sync" } th { "Commit" }
             } }
-            tbody { @for stack in stacks { (row(stack, &health(&stack.name))) } }
+            tbody { @for row in rows { (row) } }
         }
     }
 }

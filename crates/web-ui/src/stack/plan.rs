@@ -86,14 +86,16 @@ fn tasks(response: &SimulateChangeResponse) -> Markup {
 }
 
 fn slot_row(slot: &SimulatedSlot) -> Markup {
-    let node =
-        |name: &str| html! { @if name.is_empty() { span.muted { "none" } } @else { (name) } };
     html! {
         tr {
             th scope="row" { (slot.name) }
-            td data-label="From" { (node(&slot.node_before)) }
-            td data-label="To" { (node(&slot.node_after)) }
+            td data-label="From" { (node_name(&slot.node_before)) }
+            td data-label="To" { (node_name(&slot.node_after)) }
             td.status { span.reason { (slot.reason) } " " (slot.volume_note) }
         }
     }
+}
+
+fn node_name(name: &str) -> Markup {
+    html! { @if name.is_empty() { span.muted { "none" } } @else { (name) } }
 }

@@ -15,6 +15,7 @@ pub fn render(stack: &GetStackResponse, revision: u64) -> Markup {
             div.empty { h2 { "No Compose files to show" } p { (missing_reason(stack, revision)) } }
         };
     }
+
     let number = if revision == 0 { latest_revision(stack) } else { revision };
     let lines: usize = stack.sources.iter().map(|file| file.text.lines().count()).sum();
     html! {
@@ -33,7 +34,7 @@ pub fn render(stack: &GetStackResponse, revision: u64) -> Markup {
 
 /// Explains why the managers returned no files for `revision`, or for the latest revision if it is 0.
 pub fn missing_reason(stack: &GetStackResponse, revision: u64) -> &'static str {
-    let found = stack.revisions.iter().rfind(|r| revision == 0 || r.number == revision);
+    let found = stack.revisions.iter().rfind(|stored| revision == 0 || stored.number == revision);
     match found {
         None if stack.follow.is_some() => "No commit has been deployed yet.",
         Some(revision) if !revision.author.is_empty() => {

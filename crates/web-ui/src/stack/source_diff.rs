@@ -27,7 +27,9 @@ pub async fn compute(mut before: Vec<ComposeFile>, mut after: Vec<ComposeFile>) 
 
 /// Renders a unified diff of each file that differs.
 pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Markup {
-    let (deadline, mut remaining) = (Instant::now() + TIME_LIMIT, MAX_LINES);
+    let deadline = Instant::now() + TIME_LIMIT;
+    let mut remaining = MAX_LINES;
+
     let mut files = Vec::new();
     for (name, old, new) in pair(before, after).into_iter().filter(|(_, old, new)| old != new) {
         let mut config = TextDiff::configure();
@@ -46,6 +48,7 @@ pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Markup {
             }
         });
     }
+
     html! {
         @if files.is_empty() { p.muted { "The Compose files are unchanged." } }
         @for file in &files { (file) }
@@ -61,23 +64,27 @@ fn pair<'a>(before: &'a [ComposeFile], after: &'a [ComposeFile]) -> Vec<FilePair
     if let ([old], [new]) = (before, after) {
         return vec![(new.name.as_str(), Some(old.text.as_str()), Some(new.text.as_str()))];
     }
-    let text = |files: &'a [ComposeFile], name: &str| {
-        files.iter().find(|file| file.name == name).map(|file| file.text.as_str())
-    };
-    let removed = before.iter().filter(|file| text(after, &file.name).is_none());
+
+    let removed = before.iter().filter(|file| text_of(after, &file.name).is_none());
     let names = after.iter().chain(removed).map(|file| file.name.as_str());
-    names.map(|name| (name, text(before, name), text(after, name))).collect()
+    names.map(|name| (name, text_of(before, name), text_of(after, name))).collect()
+}
+
+fn text_of<'a>(files: &'a [ComposeFile], name: &str) -> Option<&'a str> {
+    files.iter().find(|file| file.name == name).map(|file| file.text.as_str())
 }
 
 fn hunk(diff: &TextDiff<'_, '_, '_, str>, ops: &[DiffOp], remaining: &mut usize) -> Markup {
     let changes: Vec<_> =
         ops.iter().flat_map(|op| diff.iter_changes(op)).take(*remaining).collect();
     *remaining -= changes.len();
-    let number = |index: Option<usize>| index.map(|index| index + 1);
+
     html! {
         @if !changes.is_empty() { div.hunk { @for change in &changes {
             @let text = change.value().trim_end_matches(['\r', '\n']);
-            div data-old=[number(change.old_index())] data-new=[number(change.new_index())] {
+            @let old_number = change.old_index().map(|index| index + 1);
+            @let new_number = change.new_index().map(|index| index + 1);
+            div data-old=[old_number] data-new=[new_number] {
                 @match change.tag() {
                     ChangeTag::Equal => { span { "  " (text) } }
                     ChangeTag::Delete => { del { "- " (text) } }

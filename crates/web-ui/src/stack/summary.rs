@@ -36,6 +36,7 @@ pub fn status(
          preserved.",
         if stack.follow.is_some() { ", and it will stop following its repository" } else { "" }
     );
+
     html! {
         p {
             (health_badge(health.health))

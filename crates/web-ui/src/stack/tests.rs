@@ -100,7 +100,7 @@ fn parses_draft_and_rejects_ambiguous_input() {
     assert_eq!(options.variables, [("A".into(), "b=c".into()), ("B".into(), String::new())].into());
     assert_eq!(options.profiles, ["a", "b"]);
     let error = parse(&[("variables", "A=1\nhunter2")]).err().unwrap();
-    assert_eq!(error, "variables, line 2: expected NAME=VALUE");
+    assert_eq!(error.to_string(), "variables, line 2: expected NAME=VALUE");
     assert!(parse(&valid[1..]).is_err(), "file names should be unique");
     assert!(Draft::parse(&fields(&[&valid[..1], &env_file[..]].concat())).is_err());
 }

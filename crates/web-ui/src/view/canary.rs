@@ -17,6 +17,7 @@ pub fn service_section(
     let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     let may_control = permissions.may_change_object(annotations)
         && permissions.may_control_task(annotations, service.task_spec());
+
     Some(html! {
         section.panel #canary {
             h2 { "Canary release" }
@@ -41,6 +42,7 @@ fn comparison(service: &Service, status: &CanaryStatus) -> Markup {
         ("New", image(service.spec.as_ref()), status.canary.unwrap_or_default()),
         ("Stable", image(service.previous_spec.as_ref()), status.stable.unwrap_or_default()),
     ];
+
     html! {
         p.warning[status.paused] {
             "In " (status.describe_step()) ", "

@@ -58,13 +58,18 @@ impl PageContent {
     /// Adds a fragment whose `html` contains `rows` as consecutive children of one element. Patches omit unchanged rows,
     /// so each row needs a unique ID or link by which the browser script can find it.
     pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
-        let (html, mut end) = (html.into_string(), 0);
-        let ranges = rows.iter().filter_map(|row| {
-            let start = end + html.get(end..)?.find(&row.0)?;
-            end = start + row.0.len();
-            Some(start..end)
-        });
-        let row_ranges = ranges.collect();
+        let html = html.into_string();
+
+        let mut row_ranges = Vec::new();
+        let mut end = 0;
+        for row in rows {
+            if let Some(offset) = html[end..].find(&row.0) {
+                let start = end + offset;
+                end = start + row.0.len();
+                row_ranges.push(start..end);
+            }
+        }
+
         self.fragments.push(Fragment { id: id.into(), html, row_ranges });
     }
 
@@ -72,22 +77,32 @@ impl PageContent {
     pub fn diff<'a>(&'a self, previous: &Self) -> Option<Patch<'a>> {
         let existing: HashMap<&str, &Fragment> =
             previous.fragments.iter().map(|fragment| (fragment.id.as_str(), fragment)).collect();
-        let fragments = self.fragments.iter().filter_map(|fragment| {
+
+        let mut fragments = Vec::new();
+        for fragment in &self.fragments {
             let html = match existing.get(fragment.id.as_str()) {
-                Some(previous) if previous.html == fragment.html => return None,
+                Some(previous) if previous.html == fragment.html => continue,
                 Some(previous) => fragment.diff(previous),
                 None => fragment.html.clone(),
             };
-            Some(FragmentPatch { id: &fragment.id, html })
-        });
-        let fragments: Vec<FragmentPatch<'_>> = fragments.collect();
-        let ids = |content: &'a Self| content.fragments.iter().map(|fragment| fragment.id.as_str());
-        let is_same_order =
-            ids(self).eq(previous.fragments.iter().map(|fragment| fragment.id.as_str()));
-        let order = (!is_same_order).then(|| ids(self).collect());
-        let class = (self.class != previous.class).then_some(self.class.as_str());
-        let is_unchanged = fragments.is_empty() && is_same_order && class.is_none();
-        (!is_unchanged).then_some(Patch { class, order, fragments })
+            fragments.push(FragmentPatch { id: &fragment.id, html });
+        }
+
+        let is_same_order = self.ids().eq(previous.ids());
+        let is_same_class = self.class == previous.class;
+        if fragments.is_empty() && is_same_order && is_same_class {
+            return None;
+        }
+
+        Some(Patch {
+            class: (!is_same_class).then_some(self.class.as_str()),
+            order: (!is_same_order).then(|| self.ids().collect()),
+            fragments,
+        })
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &str> {
+        self.fragments.iter().map(|fragment| fragment.id.as_str())
     }
 }
 
@@ -101,22 +116,28 @@ impl Fragment {
         let (Some(first), Some(last)) = (self.row_ranges.first(), self.row_ranges.last()) else {
             return self.html.clone();
         };
-        let (rows, old_rows) = (self.rows(), previous.rows());
+
+        let rows = self.rows();
+        let old_rows = previous.rows();
         let positions: HashMap<&str, usize> =
             old_rows.iter().enumerate().map(|(index, row)| (*row, index)).collect();
+
         let mut html = self.html[..first.start].to_owned();
         let mut index = 0;
         while index < rows.len() {
-            let position = positions.get(rows[index]).copied().unwrap_or(old_rows.len());
-            let pairs = rows[index..].iter().zip(&old_rows[position..]);
-            let unchanged = pairs.take_while(|(row, other)| row == other).count();
-            if unchanged == 0 {
+            let Some(&position) = positions.get(rows[index]) else {
                 html.push_str(rows[index]);
-            } else {
-                html.push_str(&placeholder(rows[index], unchanged));
-            }
-            index += unchanged.max(1);
+                index += 1;
+                continue;
+            };
+
+            // The run includes this row, and lasts while both lists have the same rows.
+            let pairs = rows[index..].iter().zip(&old_rows[position..]);
+            let unchanged = pairs.take_while(|(row, old_row)| row == old_row).count();
+            html.push_str(&placeholder(rows[index], unchanged));
+            index += unchanged;
         }
+
         html + &self.html[last.end..]
     }
 }

@@ -29,19 +29,13 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     let nodes = cluster.nodes.values().filter_map(node_event);
     let services = cluster.services.values().flat_map(service_events);
     let volumes = cluster.volumes.values().flat_map(volume_events);
+
     let mut events: Vec<Event> = tasks.chain(nodes).chain(services).chain(volumes).collect();
     events.sort_by(|a, b| {
         to_nanos(&b.timestamp).cmp(&to_nanos(&a.timestamp)).then_with(|| a.id.cmp(&b.id))
     });
     events.truncate(MAX_EVENTS);
-    let line = |event: &Event| {
-        html! {
-            p #(event.id) {
-                (time_element(Some(&event.timestamp)))
-                i.task.(event.style.as_str()) {} span { (event.text) }
-            }
-        }
-    };
+
     let lines: Vec<Markup> = events.iter().map(line).collect();
     let mut content = PageContent::new("events");
     if lines.is_empty() {
@@ -49,13 +43,25 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         let empty = html! { div.empty #no-events { h2 { "No events yet" } span { (text) } } };
         return content.with("no-events", empty);
     }
+
     content.add_list("list", html! { div #list { @for line in &lines { (line) } } }, &lines);
     content
 }
 
+fn line(event: &Event) -> Markup {
+    html! {
+        p #(event.id) {
+            (time_element(Some(&event.timestamp)))
+            i.task.(event.style.as_str()) {} span { (event.text) }
+        }
+    }
+}
+
 fn task_event(cluster: &ClusterState, task: &Task) -> Option<Event> {
     let timestamp = task.status.as_ref()?.timestamp?;
-    let (reason, node) = (task.pending_reason(), cluster.hostname(&task.node_id));
+    let reason = task.pending_reason();
+    let node = cluster.hostname(&task.node_id);
+
     let text = html! {
         a href={ "/task/" (task.id) } { (cluster.task_name(task)) }
         @if task.slot != 0 && !node.is_empty() { " on " (node) }
@@ -68,9 +74,10 @@ fn task_event(cluster: &ClusterState, task: &Task) -> Option<Event> {
 
 fn node_event(node: &Node) -> Option<Event> {
     let timestamp = node.status.as_ref()?.since?;
-    let (status, style) = match node.is_ready() {
-        true => ("is ready", TaskStyle::Running),
-        false => ("is unreachable", TaskStyle::Failed),
+    let (status, style) = if node.is_ready() {
+        ("is ready", TaskStyle::Running)
+    } else {
+        ("is unreachable", TaskStyle::Failed)
     };
     let text = html! { "node " a href={ "/node/" (node.id) } { (node.hostname()) } " " (status) };
     Some(Event { timestamp, style, id: format!("event-{}", node.id), text })
@@ -91,23 +98,14 @@ fn volume_events(volume: &Volume) -> impl Iterator<Item = Event> {
 
 /// Returns events for the creation and the last update of a service.
 fn service_events(service: &Service) -> Vec<Event> {
-    let name = service.spec_name();
-    let describe = |action: &str, reason: &str| {
-        html! {
-            "service " a href={ "/service/" (name) } { (name) } " " (action)
-            @if !reason.is_empty() { ": " (reason) }
-        }
-    };
     let mut events = Vec::new();
+
     if let Some(timestamp) = service.meta.as_ref().and_then(|meta| meta.created_at) {
         let id = format!("event-{}-created", service.id);
-        events.push(Event {
-            timestamp,
-            style: TaskStyle::Finished,
-            id,
-            text: describe("was created", ""),
-        });
+        let text = describe_service(service, "was created", "");
+        events.push(Event { timestamp, style: TaskStyle::Finished, id, text });
     }
+
     if let Some(status) = &service.update_status
         && let Some(timestamp) = status.completed_at.or(status.started_at)
     {
@@ -117,7 +115,17 @@ fn service_events(service: &Service) -> Vec<Event> {
             (false, false) => ("was updated", TaskStyle::Running),
         };
         let id = format!("event-{}-updated", service.id);
-        events.push(Event { timestamp, style, id, text: describe(action, &status.message) });
+        let text = describe_service(service, action, &status.message);
+        events.push(Event { timestamp, style, id, text });
     }
+
     events
+}
+
+fn describe_service(service: &Service, action: &str, reason: &str) -> Markup {
+    let name = service.spec_name();
+    html! {
+        "service " a href={ "/service/" (name) } { (name) } " " (action)
+        @if !reason.is_empty() { ": " (reason) }
+    }
 }

@@ -31,6 +31,7 @@ pub fn fill_times(html: &str, now: SystemTime) -> String {
     while let Some((before, after)) = rest.split_once(TIME_SUFFIX) {
         let at = before.rsplit_once(TIME_PREFIX).and_then(|(_, at)| parse(at));
         let elapsed = at.map(|at| unix_nanos(now) / NANOS_PER_SEC - at.seconds);
+
         output.push_str(before);
         output.push_str("\">");
         output.push_str(&elapsed.map(format_age).unwrap_or_default());
@@ -58,6 +59,7 @@ pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Mark
     let reason = task.pending_reason();
     let image = task.container().map_or("", |container| &container.image);
     let since = task.status.as_ref().and_then(|status| status.timestamp);
+
     html! {
         a.task.(style) href={ "/task/" (task.id) } data-slot=(name)
             data-service=(task.service_name())

@@ -14,8 +14,9 @@ use crate::cluster::ClusterState;
 use crate::cluster::service_summary::ServiceSummary;
 use crate::cluster::task_style::{TaskStyle, is_on_map};
 
-/// Limits of the detailed layout, which shows each task's name and image: (maximum tasks per node, maximum nodes).
-const DETAILED_LAYOUT_LIMITS: (usize, usize) = (16, 6);
+/// Limits of the detailed layout, which shows each task's name and image.
+const MAX_DETAILED_NODES: usize = 6;
+const MAX_DETAILED_TASKS_PER_NODE: usize = 16;
 /// Usage percentage at which a node is highlighted, even in layouts that otherwise hide usage.
 const HIGH_USAGE_PERCENT: u64 = 85;
 /// Maximum number of degraded services listed initially, so that the map remains visible.
@@ -30,31 +31,39 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         let node = cluster.nodes.get(&task.node_id).map_or("", |node| node.id.as_str());
         tasks_by_node.entry(node).or_default().push(task);
     }
-    tasks_by_node.values_mut().for_each(|tasks| tasks.sort_by(|a, b| compare_tasks(a, b)));
-    let density = match cluster.has_all_tasks() {
-        true => density_class(cluster.nodes.len(), &tasks_by_node),
-        false => "dense",
+    for tasks in tasks_by_node.values_mut() {
+        tasks.sort_by(|a, b| compare_tasks(a, b));
+    }
+
+    let density = if cluster.has_all_tasks() {
+        density_class(cluster.nodes.len(), &tasks_by_node)
+    } else {
+        "dense"
     };
     // In small clusters, the node columns share the page width.
     let width_class = match cluster.nodes.len() {
-        count if count <= DETAILED_LAYOUT_LIMITS.1 => format!(" nodes-{count}"),
+        count if count <= MAX_DETAILED_NODES => format!(" nodes-{count}"),
         _ => String::new(),
     };
+
     let mut content = PageContent::new(format!("map {density}{width_class}"));
     content.add("summary", summary(cluster, &tasks_by_node));
     content.add("problems", problems(cluster));
+
     let unassigned = tasks_by_node.get("").map_or(&[][..], Vec::as_slice);
     if !unassigned.is_empty() {
         let blocks = task_blocks(cluster, unassigned, density);
         let body = html! { h2 { "Unassigned" } div.tasks { @for block in &blocks { (block) } } };
         content.add_list("unassigned", html! { section.node #unassigned { (body) } }, &blocks);
     }
+
     for node in cluster.sorted_nodes() {
         let tasks = tasks_by_node.get(node.id.as_str()).map_or(&[][..], Vec::as_slice);
         let blocks = task_blocks(cluster, tasks, density);
         let id = format!("node-{}", node.id);
         content.add_list(id, node_column(cluster, node, &blocks), &blocks);
     }
+
     if cluster.services.is_empty() && !cluster.nodes.is_empty() {
         content.add("no-services", super::services::no_services());
     }
@@ -69,13 +78,10 @@ fn compare_tasks(a: &Task, b: &Task) -> std::cmp::Ordering {
 
 /// Returns the CSS class of the most detailed layout that fits the cluster.
 fn density_class(node_count: usize, tasks_by_node: &HashMap<&str, Vec<&Task>>) -> &'static str {
-    let (max_per_node, total) = (
-        tasks_by_node.values().map(Vec::len).max(),
-        tasks_by_node.values().map(Vec::len).sum::<usize>(),
-    );
-    if node_count <= DETAILED_LAYOUT_LIMITS.1
-        && max_per_node.unwrap_or(0) <= DETAILED_LAYOUT_LIMITS.0
-    {
+    let max_per_node = tasks_by_node.values().map(Vec::len).max().unwrap_or(0);
+    let total: usize = tasks_by_node.values().map(Vec::len).sum();
+
+    if node_count <= MAX_DETAILED_NODES && max_per_node <= MAX_DETAILED_TASKS_PER_NODE {
         "detailed"
     } else if total <= MAX_LABELED_TASKS {
         "compact"
@@ -90,8 +96,10 @@ fn task_blocks(cluster: &ClusterState, tasks: &[&Task], density: &str) -> Vec<Ma
 
 fn task_block(cluster: &ClusterState, task: &Task, density: &str) -> Markup {
     let label = if task.slot == 0 { task.service_name().to_owned() } else { task.slot_name() };
-    let image =
-        task.container().filter(|_| density == "detailed").map(|c| without_digest(&c.image));
+    let image = match task.container() {
+        Some(container) if density == "detailed" => Some(without_digest(&container.image)),
+        _ => None,
+    };
     // Omit the registry and namespace to save space.
     let image = image.as_ref().and_then(|image| image.rsplit('/').next());
     render_block(cluster, task, &label, html! { @if let Some(image) = image { small { (image) } } })
@@ -155,6 +163,7 @@ pub fn resource_usage(cluster: &ClusterState, node: &Node) -> Markup {
     if node.is_down() {
         return html! {};
     }
+
     let cpu = percent(used.nano_cpus, capacity.nano_cpus.unsigned_abs());
     let memory = percent(used.memory_bytes, capacity.memory_bytes.unsigned_abs());
     let disk = percent(used.disk_bytes, used.disk_total);
@@ -176,10 +185,12 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
             .entry(TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)))
             .or_default() += 1;
     }
+
     if !cluster.has_all_tasks() {
         let running = usize::try_from(cluster.replica_totals().0).unwrap_or(usize::MAX);
         counts_by_style.insert(TaskStyle::Running, running);
     }
+
     let down_count = cluster.nodes.values().filter(|node| !node.is_ready()).count();
     html! {
         p.summary #summary {
@@ -203,42 +214,56 @@ fn problems(cluster: &ClusterState) -> Markup {
     let tasks_by_service = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();
     services.sort_by(|a, b| natural_cmp(a.spec_name(), b.spec_name()));
-    let rows = services.into_iter().filter_map(|service| {
+
+    let mut rows = Vec::new();
+    let mut converging = Vec::new();
+    for service in services {
         let tasks = tasks_by_service.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
         let status = ServiceSummary::new(cluster, service, tasks);
-        let is_healthy = !status.is_degraded && !service.is_updating();
-        (!is_healthy).then(|| problem_row(&status))
-    });
-    let (mut rows, converging): (Vec<_>, Vec<_>) = rows.partition(|(is_blocked, _)| *is_blocked);
+        if !status.is_degraded && !service.is_updating() {
+            continue;
+        }
+
+        if is_blocked(&status) {
+            rows.push(problem_row(&status));
+        } else {
+            converging.push(problem_row(&status));
+        }
+    }
     rows.extend(converging);
+
     let (visible, collapsed) = rows.split_at(rows.len().min(MAX_VISIBLE_PROBLEMS));
     html! {
         div.problems #problems hidden[rows.is_empty()] {
-            ul { @for (_, row) in visible { (row) } }
+            ul { @for row in visible { (row) } }
             @if !collapsed.is_empty() {
                 details #more-problems {
                     summary { (collapsed.len()) " more" }
-                    ul { @for (_, row) in collapsed { (row) } }
+                    ul { @for row in collapsed { (row) } }
                 }
             }
         }
     }
 }
 
-/// Returns whether the service is blocked (as opposed to converging), together with its list item.
-fn problem_row(status: &ServiceSummary<'_>) -> (bool, Markup) {
-    let (name, counts, errors) = (status.service.spec_name(), &status.counts, status.errors);
-    let is_blocked = !errors.is_empty() || status.service.is_update_paused();
-    let line = html! {
-        li.converging[!is_blocked] {
+/// Returns whether a service is blocked, as opposed to converging.
+fn is_blocked(status: &ServiceSummary<'_>) -> bool {
+    !status.errors.is_empty() || status.service.is_update_paused()
+}
+
+fn problem_row(status: &ServiceSummary<'_>) -> Markup {
+    let name = status.service.spec_name();
+    let ServiceSummary { counts, errors, .. } = status;
+
+    html! {
+        li.converging[!is_blocked(status)] {
             a href={ "/service/" (name) } { (name) }
             " " span.num { (counts.running) " of " (counts.desired) }
             @if let Some(update) = status.update_summary() { " " span.warning { (update) } }
-            @for error in errors {
+            @for error in *errors {
                 " " span.reason { (error.message) }
                 @if error.retry_at.is_some() { ", retry " (time_element(error.retry_at.as_ref())) }
             }
         }
-    };
-    (is_blocked, line)
+    }
 }

@@ -22,8 +22,10 @@ pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> Pa
         return PageContent::new("node-page")
             .with("not-found", html! { div.empty #not-found { p { (text) } } });
     };
+
     let mut tasks: Vec<&Task> = cluster.tasks.values().filter(|task| task.node_id == id).collect();
     tasks.sort_by_key(|task| Reverse(created_index(task)));
+
     let overview = html! {
         div.overview #overview {
             p.status-line {
@@ -34,6 +36,7 @@ pub fn render(cluster: &ClusterState, id: &str, permissions: &Permissions) -> Pa
             @if permissions.is_admin() { (action_buttons(node)) }
         }
     };
+
     let columns = [Column::Name, Column::State, Column::Since, Column::Image];
     PageContent::new("node-page")
         .with("overview", overview)
@@ -46,7 +49,12 @@ fn render_properties(cluster: &ClusterState, node: &Node) -> Markup {
     let platform = description.platform.unwrap_or_default();
     let version = description.engine.map(|engine| engine.version).unwrap_or_default();
     let address = node.status.as_ref().map_or("", |status| &status.addr);
-    let labels = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).map(|a| &a.labels);
+    let labels = node
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.annotations.as_ref())
+        .map(|annotations| &annotations.labels);
+
     html! {
         dl.properties {
             div { dt { "Role" } dd { (role_label(node)) } }

@@ -16,9 +16,12 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     for task in cluster.overview_tasks().filter(|task| task.state() == TaskState::Running) {
         *running.entry(task.node_id.as_str()).or_default() += 1;
     }
-    let to_row =
-        |node: &Node| row(cluster, node, running.get(node.id.as_str()).copied().unwrap_or(0));
-    let rows: Vec<Markup> = cluster.sorted_nodes().into_iter().map(to_row).collect();
+
+    let mut rows = Vec::new();
+    for node in cluster.sorted_nodes() {
+        let running = running.get(node.id.as_str()).copied().unwrap_or(0);
+        rows.push(row(cluster, node, running));
+    }
     let table = html! {
         section #nodes {
             table {
@@ -30,6 +33,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
             }
         }
     };
+
     let mut content = PageContent::new("nodes");
     content.add_list("nodes", table, &rows);
     content

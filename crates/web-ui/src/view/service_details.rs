@@ -23,6 +23,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
         };
         return PageContent::new("service-page").with("not-found", not_found);
     };
+
     let tasks = &cluster.tasks_of_service(&service.id);
     let status = ServiceSummary::new(cluster, service, tasks);
     let overview = html! {
@@ -35,6 +36,7 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
             (action_buttons(service, permissions))
         }
     };
+
     let columns = [Column::Name, Column::Node, Column::State, Column::Since, Column::Image];
     let mut content = PageContent::new("service-page").with("overview", overview);
     if let Some(section) = super::canary::service_section(cluster, service, permissions) {
@@ -48,11 +50,16 @@ pub fn render(cluster: &ClusterState, name: &str, permissions: &Permissions) -> 
 }
 
 fn render_properties(service: &Service) -> Markup {
-    let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
+    let image = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.container())
+        .map_or("", |container| &container.image);
     let ports = ports(service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports));
     let stack = crate::cluster::stack_name(service);
     let created = service.meta.as_ref().and_then(|meta| meta.created_at);
     let log_driver = service.task_spec().and_then(|task| task.log_driver.as_ref());
+
     html! {
         dl.properties {
             div { dt { "Image" } dd { (without_digest(image)) } }
@@ -109,6 +116,7 @@ fn action_buttons(service: &Service, permissions: &Permissions) -> Markup {
     if !permissions.may_change_object(annotations) {
         return html! {};
     }
+
     let name = service.spec_name();
     let may_roll_back = service.previous_spec.is_some()
         && permissions.may_control_task(annotations, service.task_spec());

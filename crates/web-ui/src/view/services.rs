@@ -25,6 +25,7 @@ pub fn render(cluster: &ClusterState) -> PageContent {
     if stacks.is_empty() {
         content.add("no-services", no_services());
     }
+
     for (name, services) in stacks {
         let id = format!("stack-{name}");
         let rows = service_rows(cluster, &services, &tasks_by_service);
@@ -88,18 +89,27 @@ pub fn service_table(rows: &[Markup]) -> Markup {
 
 /// Formats the usage and limit of each resource.
 pub fn quota_usage(quota: &StackQuotaStatus) -> String {
-    let usage = Resource::ALL
-        .map(|r| format!("{} {}/{}", r.name(), r.format(quota.usage(r)), r.format(quota.limit(r))));
+    let usage = Resource::ALL.map(|resource| {
+        let used = resource.format(quota.usage(resource));
+        let limit = resource.format(quota.limit(resource));
+        format!("{} {used}/{limit}", resource.name())
+    });
     format!("(quota: {})", usage.join(", "))
 }
 
 fn service_row(cluster: &ClusterState, status: &ServiceSummary<'_>) -> Markup {
     let service = status.service;
-    let (name, stack) = (service.spec_name(), crate::cluster::stack_name(service));
+    let name = service.spec_name();
+    let stack = crate::cluster::stack_name(service);
     let short_name =
         name.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(name);
-    let image = service.spec.as_ref().and_then(|spec| spec.container()).map_or("", |c| &c.image);
+    let image = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.container())
+        .map_or("", |container| &container.image);
     let updated = service.meta.as_ref().and_then(|meta| meta.updated_at);
+
     html! {
         tr #{ "service-" (service.id) } data-service=(name) {
             th scope="row" { a href={ "/service/" (name) } { (short_name) } }

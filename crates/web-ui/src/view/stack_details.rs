@@ -14,6 +14,7 @@ pub fn render(cluster: &ClusterState, name: &str) -> PageContent {
         let empty = html! { div.empty #no-services { h2 { "This stack has no services" } } };
         return content.with("no-services", empty);
     };
+
     let rows: Vec<Markup> = service_rows(cluster, services, &cluster.tasks_by_service());
     let section = html! {
         section.stack #services {

@@ -80,32 +80,41 @@ pub fn task_table(
     columns: &[Column],
 ) -> Markup {
     let mut seen_names = BTreeSet::new();
-    let (mut current, history): (Vec<&Task>, Vec<&Task>) =
-        tasks.iter().copied().partition(|task| {
-            let is_newest = seen_names.insert(cluster.task_name(task));
-            !task.is_terminal() || (is_newest && task.should_run())
-        });
-    current.sort_by(|a, b| natural_cmp(&cluster.task_name(a), &cluster.task_name(b)));
-    let render_table = |tasks: &[&Task]| {
-        html! {
-            table {
-                thead { tr { @for column in columns { th { (column.heading()) } } } }
-                tbody { @for task in tasks {
-                    tr { @for column in columns { (column.cell(cluster, task)) } }
-                } }
-            }
+    let mut current = Vec::new();
+    let mut history = Vec::new();
+    for &task in tasks {
+        // A task that has ended stays current until it is replaced or shut down.
+        let is_newest = seen_names.insert(cluster.task_name(task));
+        if !task.is_terminal() || (is_newest && task.should_run()) {
+            current.push(task);
+        } else {
+            history.push(task);
         }
-    };
+    }
+    current.sort_by(|a, b| natural_cmp(&cluster.task_name(a), &cluster.task_name(b)));
+
     html! {
         section.tasks #tasks {
             h2 { (title) }
-            @if current.is_empty() { p.muted { "No tasks." } } @else { (render_table(&current)) }
+            @if current.is_empty() { p.muted { "No tasks." } }
+            @else { (render_table(cluster, &current, columns)) }
             @if !history.is_empty() {
                 details #history {
                     summary { "Task history (" (history.len()) ")" }
-                    (render_table(&history[..history.len().min(MAX_HISTORY)]))
+                    (render_table(cluster, &history[..history.len().min(MAX_HISTORY)], columns))
                 }
             }
+        }
+    }
+}
+
+fn render_table(cluster: &ClusterState, tasks: &[&Task], columns: &[Column]) -> Markup {
+    html! {
+        table {
+            thead { tr { @for column in columns { th { (column.heading()) } } } }
+            tbody { @for task in tasks {
+                tr { @for column in columns { (column.cell(cluster, task)) } }
+            } }
         }
     }
 }
@@ -118,10 +127,13 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
         return PageContent::new("task-page")
             .with("not-found", html! { div.empty #not-found { p { (text) } } });
     };
+
     let status = task.status.clone().unwrap_or_default();
     let container = status.container.unwrap_or_default();
-    let (ports, node) = (host_ports(task), cluster.hostname(&task.node_id));
+    let ports = host_ports(task);
+    let node = cluster.hostname(&task.node_id);
     let image = task.container().map_or("", |container| &container.image);
+
     let overview = html! {
         div.overview #overview {
             p.status-line {
@@ -148,5 +160,6 @@ pub fn render(cluster: &ClusterState, id: &str) -> PageContent {
             }
         }
     };
+
     PageContent::new("task-page").with("overview", overview)
 }

@@ -19,7 +19,9 @@ pub fn render(cluster: &ClusterState) -> PageContent {
         content.add("no-volumes", html! { div.empty #no-volumes { p { (text) } pre { (hint) } } });
         return content;
     }
-    let rows: Vec<Markup> = cluster.volume_summaries.iter().map(|s| row(cluster, s)).collect();
+
+    let rows: Vec<Markup> =
+        cluster.volume_summaries.iter().map(|summary| row(cluster, summary)).collect();
     content.add_list("volumes", html! { section #volumes { (table(&rows)) } }, &rows);
     content
 }
@@ -46,12 +48,14 @@ fn table(rows: &[Markup]) -> Markup {
 
 fn row(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     // The watched object is more recent than the polled one.
-    let volume = summary.volume.as_ref().map(|v| cluster.volumes.get(&v.id).unwrap_or(v));
+    let volume =
+        summary.volume.as_ref().map(|polled| cluster.volumes.get(&polled.id).unwrap_or(polled));
     let backup = volume.and_then(|volume| volume.backup.as_ref()?.last.as_ref());
     let id = match volume {
         Some(volume) => format!("volume-{}", volume.id),
         None => format!("volume-{}-{}", summary.node_id, summary.name),
     };
+
     html! {
         tr #(id) {
             th scope="row" {
@@ -84,6 +88,7 @@ pub fn status(cluster: &ClusterState, summary: &VolumeSummary, volume: Option<&V
         .history
         .last()
         .filter(|last| last.phase() == VolumePhase::Failed && last.kind().creates_generation());
+
     html! {
         @if !summary.unavailable_reason.is_empty() {
             div { b.danger { "unavailable" } " " span.reason { (summary.unavailable_reason) } }

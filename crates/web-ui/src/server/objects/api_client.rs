@@ -33,27 +33,29 @@ pub async fn list(context: Context) -> Panel {
     let response = call!(context.client, get_cluster, GetClusterRequest {})?;
     let mut clients = response.cluster.unwrap_or_default().api_clients;
     clients.sort_by(|a, b| natural_cmp(&a.name, &b.name));
-    let (own_id, is_admin) =
-        (response.caller.unwrap_or_default().id, context.permissions.is_admin());
-    let row = |client: &ApiClient| {
-        let is_own = client.id == own_id;
-        [
-            html! { (client.name) @if is_own { " " span.badge.info { "you" } } },
-            text(client.role().as_str()),
-            access(client),
-            text(&client.images.join(", ")),
-            ago(client.created_at.as_ref()),
-            expiry(client, SystemTime::now()),
-            html! { @if is_admin { (revoke_button(client, is_own)) } },
-        ]
-    };
+
+    let own_id = response.caller.unwrap_or_default().id;
+    let is_admin = context.permissions.is_admin();
+    let rows = clients.iter().map(|client| row(client, client.id == own_id, is_admin));
     let headers = ["Client", "Role", "Can change", "Extra images", "Created", "Expires", ACTIONS];
     let command = "swarmctl client create --role viewer anna";
     Ok(fragment_response(html! {
         div.actions { @if is_admin { (create_button()) } }
         @if clients.is_empty() { (empty("No clients yet. To create one:", command)) }
-        @else { (table(headers, clients.iter().map(row))) }
+        @else { (table(headers, rows)) }
     }))
+}
+
+fn row(client: &ApiClient, is_own: bool, is_admin: bool) -> [Markup; 7] {
+    [
+        html! { (client.name) @if is_own { " " span.badge.info { "you" } } },
+        text(client.role().as_str()),
+        access(client),
+        text(&client.images.join(", ")),
+        ago(client.created_at.as_ref()),
+        expiry(client, SystemTime::now()),
+        html! { @if is_admin { (revoke_button(client, is_own)) } },
+    ]
 }
 
 fn access(client: &ApiClient) -> Markup {
@@ -69,17 +71,19 @@ fn access(client: &ApiClient) -> Markup {
 
 fn expiry(client: &ApiClient, now: SystemTime) -> Markup {
     let expires_at = client.expires_at.as_ref();
-    let expires_before = |time| expires_at.map_or(0, to_nanos) <= unix_nanos(time);
+    let expiry_nanos = expires_at.map_or(0, to_nanos);
+    let expires_soon = expiry_nanos <= unix_nanos(now + EXPIRY_WARNING);
     html! {
-        @if expires_before(now) { span.danger { "expired" } }
-        @else { span.warning[expires_before(now + EXPIRY_WARNING)] { (time_element(expires_at)) } }
+        @if expiry_nanos <= unix_nanos(now) { span.danger { "expired" } }
+        @else { span.warning[expires_soon] { (time_element(expires_at)) } }
     }
 }
 
 fn revoke_button(client: &ApiClient, is_own: bool) -> Markup {
-    let consequence = match is_own {
-        true => "This is your own client. You will lose access to the cluster immediately.",
-        false => "The client will lose access immediately. This cannot be undone.",
+    let consequence = if is_own {
+        "This is your own client. You will lose access to the cluster immediately."
+    } else {
+        "The client will lose access immediately. This cannot be undone."
     };
     let object = format!("client {}", client.name);
     let url = action_url(["clients", "revoke"], &client.id, "");
@@ -95,8 +99,9 @@ fn create_button() -> Markup {
         }
     };
     let days = html! { input type="number" name="days" value="365" min="1" max="3650" required; };
-    let (title, url) = ("Add a client", "/clients/create".to_owned());
-    FormButton { verb: "Add client", title, url, class: "primary" }.render(&html! {
+
+    let url = "/clients/create".to_owned();
+    FormButton { verb: "Add client", title: "Add a client", url, class: "primary" }.render(&html! {
         p { "Your browser generates the key and saves it in a context file. Keep it private." }
         (required_field("Name", "name", ""))
         (field("Role", "", &roles))
@@ -138,20 +143,27 @@ pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<St
         name: form.name.clone(),
         role: role.into(),
         validity: Some(to_proto(DAY * u32::from(form.days))),
-        csr_der: hex::decode(&form.csr).map_err(|e| HttpError::invalid(format!("csr: {e}")))?,
+        csr_der: hex::decode(&form.csr)
+            .map_err(|error| HttpError::invalid(format!("csr: {error}")))?,
         stacks: stacks.map(str::to_owned).collect(),
         images: Vec::new(),
     };
+
     let nodes = call!(context.client, list_nodes, ListNodesRequest::default())?.nodes;
     let response = call!(context.client, create_api_client, request)?;
-    let (ca, certificate) = (response.root_ca_pem, response.certificate_pem);
+
     let client_context = ClientContext {
         description: format!("Client {}", form.name),
         name: form.name,
         hosts: manager_endpoints(&nodes).0,
-        tls_files: Some(TlsFiles { ca, certificate, key: String::new() }),
+        tls_files: Some(TlsFiles {
+            ca: response.root_ca_pem,
+            certificate: response.certificate_pem,
+            key: String::new(),
+        }),
     };
-    let files = client_context.archive_entries().map_err(|e| HttpError::invalid(e.to_string()))?;
+    let files =
+        client_context.archive_entries().map_err(|error| HttpError::invalid(error.to_string()))?;
     serde_json::to_string(&files).map_err(|error| HttpError::invalid(error.to_string()))
 }
 

@@ -36,18 +36,20 @@ pub async fn overview(context: Context) -> Panel {
     if targets.is_empty() {
         return Ok(fragment_response(no_targets()));
     }
+
     let mut volumes = call!(context.client, list_volumes, ListVolumesRequest::default())?.volumes;
     volumes.retain(|summary| summary.volume.is_some());
+
     let cluster = context.cluster();
-    let row = |summary: &VolumeSummary| {
+    let rows = volumes.iter().map(|summary| {
         let may_access = may_access_volume(&context.permissions, &cluster, &summary.name);
         volume_row(summary, if may_access { &targets } else { &[] })
-    };
+    });
     let headers = ["Volume", "Status", "Last backup", "Size", "Target", "Next backup", ACTIONS];
     Ok(fragment_response(html! {
         @if volumes.is_empty() {
             (empty("No managed volumes yet. To back up a volume:", "swarmctl volume backup VOLUME"))
-        } @else { (table(headers, volumes.iter().map(row))) }
+        } @else { (table(headers, rows)) }
         (section("Targets", &table(
             ["Target", "Location", "Last cluster snapshot"],
             targets.iter().map(target_row),
@@ -75,6 +77,7 @@ fn volume_row(summary: &VolumeSummary, targets: &[BackupTarget]) -> [Markup; 7] 
         } @else if last.is_some() { span.success { "backed up" } }
         @else { span.warning { "never backed up" } }
     };
+
     [
         link("volume", &summary.name),
         state,
@@ -99,7 +102,9 @@ pub fn create_button(summary: &VolumeSummary, targets: &[BackupTarget]) -> Marku
     if targets.is_empty() || !summary.unavailable_reason.is_empty() {
         return html! {};
     }
-    let last_target = summary.volume.as_ref().and_then(|v| Some(&v.backup.as_ref()?.target));
+
+    let last_target =
+        summary.volume.as_ref().and_then(|volume| Some(&volume.backup.as_ref()?.target));
     let select = html! {
         select name="target" {
             @for target in targets {
@@ -107,7 +112,9 @@ pub fn create_button(summary: &VolumeSummary, targets: &[BackupTarget]) -> Marku
             }
         }
     };
-    let (title, url) = (format!("Back up volume {}", summary.name), "/backups/create".to_owned());
+
+    let title = format!("Back up volume {}", summary.name);
+    let url = "/backups/create".to_owned();
     FormButton { verb: "Back up now", title: &title, url, class: "" }.render(&html! {
         p {
             "The volume's tasks are stopped during the backup, unless the volume has a dump \
@@ -124,6 +131,7 @@ pub async fn list(context: Context, Path(name): Path<String>) -> Panel {
         // An empty panel would be shown as loading.
         return Ok(fragment_response(html! { span {} }));
     }
+
     let targets = targets(&context).await?;
     let reader = context.client.clone().with_attempt_timeout(REPOSITORY_TIMEOUT);
     let mut requests = Vec::new();
@@ -131,6 +139,7 @@ pub async fn list(context: Context, Path(name): Path<String>) -> Panel {
         requests.push(read_backups(&reader, &name, &target.name));
     }
     let lists = join_all(requests).await;
+
     Ok(fragment_response(html! {
         @if targets.is_empty() { (section("Backups", &no_targets())) }
         @for (target, backups) in targets.iter().zip(&lists) {
@@ -147,8 +156,11 @@ async fn read_backups(
     volume: &str,
     target: &str,
 ) -> Result<Vec<Backup>, CallError> {
-    let (volume, target) = (volume.to_owned(), target.to_owned());
-    let request = ListBackupsRequest { volume, target, node: String::new() };
+    let request = ListBackupsRequest {
+        volume: volume.to_owned(),
+        target: target.to_owned(),
+        node: String::new(),
+    };
     Ok(call!(client, list_backups, request)?.backups)
 }
 
@@ -157,7 +169,8 @@ fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Markup {
         let command = format!("swarmctl volume backup --target {target} {volume}");
         return empty("No backups yet. To create one:", &command);
     }
-    let row = |backup: &Backup| {
+
+    let rows = backups.iter().rev().map(|backup| {
         [
             text(id::short(&backup.id)),
             ago(backup.created_at.as_ref()),
@@ -166,9 +179,9 @@ fn backup_table(volume: &str, target: &str, backups: &[Backup]) -> Markup {
             text(&backup.hostname),
             restore_button(volume, target, backup),
         ]
-    };
+    });
     let headers = ["Backup", "Created", "Size", "Consistency", "Node", ACTIONS];
-    table(headers, backups.iter().rev().map(row))
+    table(headers, rows)
 }
 
 fn restore_button(volume: &str, target: &str, backup: &Backup) -> Markup {
@@ -212,6 +225,7 @@ pub async fn restore(context: Context, Form(form): Form<BackupForm>) -> Result<S
     let to = to.trim().to_owned();
     let message = format!("Restoring {}", if to.is_empty() { &volume } else { &to });
     let request = RestoreVolumeRequest { volume, target, to, backup_id, ..Default::default() };
+
     let reader = context.client.clone().with_attempt_timeout(REPOSITORY_TIMEOUT);
     call!(reader, restore_volume, request)?;
     Ok(message)

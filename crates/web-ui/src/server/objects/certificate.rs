@@ -29,6 +29,7 @@ pub async fn list(context: Context) -> Panel {
         let message = "No certificates yet. Each host of an HTTPS route receives one:";
         return Ok(fragment_response(empty(message, command)));
     }
+
     let headers = ["Host", "State", "Issuer", "Expires", "Used by", "Last error", ACTIONS];
     let is_admin = context.permissions.is_admin();
     let rows = certificates.into_iter().map(|summary| row(summary, is_admin));
@@ -41,6 +42,7 @@ fn row(summary: CertificateSummary, is_admin: bool) -> [Markup; 7] {
     let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
     let is_renewable = certificate.issuer() != CertificateIssuer::Secret
         && status.state() != CertificateState::Unused;
+
     [
         text(certificate.name()),
         state(&status),

@@ -22,15 +22,21 @@ use crate::server::fragment_response;
 /// Query that lists all containers except for tasks.
 const STANDALONE_QUERY: [(&str, &str); 2] = [("all", "1"), ("filters", r#"{"is-task":["false"]}"#)];
 
+const RESTART_CONSEQUENCE: &str = "The container will be stopped and started again.";
+const STOP_CONSEQUENCE: &str = "The container will be stopped. Its files are retained.";
+const REMOVE_CONSEQUENCE: &str = "Its files and logs will be deleted. Volumes are retained.";
+
 /// Renders the containers of one node or of all nodes.
 pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
     let request = |engine: Engine| async move { engine.list_containers(&STANDALONE_QUERY).await };
     let results = context.query_nodes(&target.node, READ_TIMEOUT, request).await?;
+
     let mut containers: Vec<(&Node, &ContainerSummary)> = Vec::new();
     for (node, summaries) in &results.responses {
         containers.extend(summaries.iter().map(|summary| (node, summary)));
     }
     containers.sort_by(|(_, a), (_, b)| natural_cmp(a.name(), b.name()));
+
     let is_admin = context.permissions.is_admin();
     let rows = containers.iter().map(|(node, container)| row(node, container, is_admin));
     let headers = ["Container", "State", "Node", "Image", "Ports", ACTIONS];
@@ -78,24 +84,36 @@ impl Controls<'_> {
     /// Renders the buttons. `next` is the page to open after a removal.
     fn render(&self, next: Option<&str>) -> Markup {
         let object = format!("container {} on {}", self.name, self.node.hostname());
-        let url = |action: &str| action_url(["containers", action], self.id, &self.node.id);
-        let confirm = |verb: &'static str, consequence: &'static str| {
-            let button = ConfirmButton::remove(&object, url(&verb.to_lowercase()), consequence);
-            let is_destructive = verb == "Remove";
-            let next = next.filter(|_| is_destructive);
-            ConfirmButton { verb, is_destructive, next, ..button }.render()
+        let remove = ConfirmButton {
+            next,
+            ..ConfirmButton::remove(&object, self.url("remove"), REMOVE_CONSEQUENCE)
         };
+
         html! {
             @if matches!(self.state, "running" | "paused" | "restarting") {
-                (confirm("Restart", "The container will be stopped and started again."))
-                (confirm("Stop", "The container will be stopped. Its files are retained."))
+                (self.confirm_button("Restart", &object, RESTART_CONSEQUENCE).render())
+                (self.confirm_button("Stop", &object, STOP_CONSEQUENCE).render())
             } @else {
-                button type="button" data-post=(url("start")) aria-label={ "Start " (object) } {
-                    "Start"
-                }
-                (confirm("Remove", "Its files and logs will be deleted. Volumes are retained."))
+                button type="button" data-post=(self.url("start"))
+                    aria-label={ "Start " (object) } { "Start" }
+                (remove.render())
             }
         }
+    }
+
+    fn url(&self, action: &str) -> String {
+        action_url(["containers", action], self.id, &self.node.id)
+    }
+
+    /// Returns a button for an action that keeps the container.
+    fn confirm_button<'a>(
+        &self,
+        verb: &'a str,
+        object: &'a str,
+        consequence: &'a str,
+    ) -> ConfirmButton<'a> {
+        let url = self.url(&verb.to_lowercase());
+        ConfirmButton { verb, object, url, consequence, is_destructive: false, next: None }
     }
 }
 
@@ -104,10 +122,12 @@ pub async fn details(context: Context, Path((node_id, name)): Path<(String, Stri
     let name = name.as_str();
     let request = |engine: Engine| async move { engine.inspect_container(name).await };
     let container = found(context.query_node(&node_id, READ_TIMEOUT, request).await)?;
+
     let cluster = context.cluster();
     let Some((node, container)) = cluster.nodes.get(&node_id).zip(container) else {
         return Ok(fragment_response(missing("container", name)));
     };
+
     let controls = Controls { node, id: &container.id, name, state: &container.state.status };
     Ok(fragment_response(html! {
         (overview(node, &container))
@@ -135,14 +155,17 @@ pub async fn details(context: Context, Path((node_id, name)): Path<(String, Stri
 
 fn overview(node: &Node, container: &ContainerInspect) -> Markup {
     let state = &container.state;
-    let ago = |time: &str| ago_unix(parse(time).map_or(0, |time| time.seconds));
     let command = [std::slice::from_ref(&container.path), &container.args[..]].concat().join(" ");
     let image = api_path(&["image", &container.image], &[]);
+
     let mut ports = Vec::new();
     for (port, bindings) in &container.network_settings.ports {
-        ports.extend(bindings.iter().flatten().map(|b| format!("{}->{port}", b.host_port)));
+        for binding in bindings.iter().flatten() {
+            ports.push(format!("{}->{port}", binding.host_port));
+        }
     }
     ports.dedup();
+
     html! {
         p.status-line {
             (state_badge(&state.status))
@@ -156,12 +179,16 @@ fn overview(node: &Node, container: &ContainerInspect) -> Markup {
             ("Image", html! { a href=(image) { (container.config.image) } }),
             ("Command", text(&command)),
             ("Ports", text(&ports.join(", "))),
-            ("Started", ago(&state.started_at)),
-            ("Stopped", if state.running { text("") } else { ago(&state.finished_at) }),
+            ("Started", ago_rfc3339(&state.started_at)),
+            ("Stopped", if state.running { text("") } else { ago_rfc3339(&state.finished_at) }),
             ("Restarts", text(&container.restart_count.to_string())),
             ("ID", text(id::short(&container.id))),
         ]))
     }
+}
+
+fn ago_rfc3339(time: &str) -> Markup {
+    ago_unix(parse(time).map_or(0, |time| time.seconds))
 }
 
 fn networks(container: &ContainerInspect) -> Markup {
@@ -212,6 +239,7 @@ pub async fn run_action(
             Action::Remove => engine.remove_container(id, &[]).await.map(|()| "Removed"),
         }
     };
+
     let verb = context.query_node(&target.node, ACTION_TIMEOUT, request).await?;
     Ok(format!("{verb} the container"))
 }

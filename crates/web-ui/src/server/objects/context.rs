@@ -62,13 +62,19 @@ impl FromRequestParts<Server> for Context {
         let cache = server.0.live_views.cache().clone();
         let subscriber = cache.subscribe();
         cache.wait_ready(CACHE_TIMEOUT).await;
+
         // With an empty cache, every object would be shown as unused.
         if cache.read().sync.confirmed_at.is_none() {
             let message = "no response from the managers".to_owned();
             return Err(HttpError(StatusCode::SERVICE_UNAVAILABLE, message));
         }
-        let (client, permissions) = (user.connection.client(), user.permissions);
-        Ok(Self { client, permissions, cache, _subscriber: subscriber })
+
+        Ok(Self {
+            client: user.connection.client(),
+            permissions: user.permissions,
+            cache,
+            _subscriber: subscriber,
+        })
     }
 }
 
@@ -91,6 +97,7 @@ impl Context {
         let nodes = self.select_nodes(node_id)?;
         let limited = |engine: Engine| request(engine.with_response_limit(MAX_RESPONSE_SIZE));
         let responses = self.client.query_nodes(&nodes, Some(timeout), limited).await;
+
         let mut results = NodeResults { responses: Vec::new(), failures: Vec::new() };
         for (node, response) in nodes.into_iter().zip(responses) {
             match response {
@@ -114,6 +121,7 @@ impl Context {
         if node_id.is_empty() {
             return Err(HttpError::invalid("a node must be specified".to_owned()));
         }
+
         let mut results = self.query_nodes(node_id, timeout, request).await?;
         results.ensure_complete()?;
         results.responses.pop().map(|(_, response)| response).ok_or_else(HttpError::not_found)
@@ -124,8 +132,11 @@ impl Context {
         if node_id.is_empty() {
             return Ok(cluster.sorted_nodes().into_iter().cloned().collect());
         }
-        let not_found = || HttpError(StatusCode::NOT_FOUND, format!("node {node_id} not found"));
-        Ok(vec![cluster.nodes.get(node_id).cloned().ok_or_else(not_found)?])
+
+        match cluster.nodes.get(node_id) {
+            Some(node) => Ok(vec![node.clone()]),
+            None => Err(HttpError(StatusCode::NOT_FOUND, format!("node {node_id} not found"))),
+        }
     }
 }
 
@@ -170,7 +181,9 @@ impl<T> NodeResults<T> {
             },
             NodeError::Down | NodeError::Timeout(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let (failed, total) = (self.failures.len(), self.failures.len() + self.responses.len());
+
+        let failed = self.failures.len();
+        let total = failed + self.responses.len();
         let summary = match total {
             1 => String::new(),
             _ => format!("failed on {failed} of {total} nodes:\n"),

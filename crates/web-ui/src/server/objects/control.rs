@@ -1,8 +1,8 @@
 //! Action buttons and the forms that they open.
 
 use maud::{Markup, html};
+use swarm_api::Annotations;
 use swarm_api::stack::{NAMESPACE_LABEL, strip_prefix};
-use swarm_api::{Annotations, Service};
 use swarm_client::engine::api_path;
 
 use crate::cluster::{ClusterState, stack_name};
@@ -126,23 +126,40 @@ pub fn annotations(name: &str, stack: &str) -> Annotations {
 /// Returns whether the user is offered the operations on a volume and its backups. An operator has access to the volumes whose
 /// name belongs to its stacks, unless a service that it cannot control uses them.
 pub fn may_access_volume(permissions: &Permissions, cluster: &ClusterState, name: &str) -> bool {
-    let deployed = cluster.services.values().map(stack_name);
-    let stacks = deployed.chain(permissions.stacks().iter().map(String::as_str));
-    let owner = stacks.filter(|stack| strip_prefix(name, stack).is_some()).max_by_key(|s| s.len());
-    let owner = owner.or_else(|| Some(name.split_once('_')?.0));
+    if permissions.is_admin() {
+        return true;
+    }
+    if !owning_stack(permissions, cluster, name).is_some_and(|stack| permissions.may_change(stack))
+    {
+        return false;
+    }
+
     let summaries = cluster.volume_summaries.iter().filter(|summary| summary.name == name);
-    let mut users = summaries.flat_map(|s| &s.services).filter_map(|name| cluster.service(name));
-    let may_control = |service: &Service| {
+    let mut users =
+        summaries.flat_map(|summary| &summary.services).filter_map(|name| cluster.service(name));
+    users.all(|service| {
         let annotations = service.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
         permissions.may_control_task(annotations, service.task_spec())
-    };
-    permissions.is_admin()
-        || (owner.is_some_and(|stack| permissions.may_change(stack)) && users.all(may_control))
+    })
+}
+
+/// Returns the stack that the name of a volume belongs to. If both `shop` and `shop_eu` are
+/// known, `shop_eu_data` belongs to the longer one. Without a known stack, the name ends at `_`.
+fn owning_stack<'a>(
+    permissions: &'a Permissions,
+    cluster: &'a ClusterState,
+    volume: &'a str,
+) -> Option<&'a str> {
+    let deployed = cluster.services.values().map(stack_name);
+    let known = deployed.chain(permissions.stacks().iter().map(String::as_str));
+    let longest =
+        known.filter(|stack| strip_prefix(volume, stack).is_some()).max_by_key(|stack| stack.len());
+    longest.or_else(|| volume.split_once('_').map(|(stack, _)| stack))
 }
 
 #[cfg(test)]
 mod tests {
-    use swarm_api::{ClientRole, ServiceSpec};
+    use swarm_api::{ClientRole, Service, ServiceSpec};
 
     use super::*;
 

@@ -39,10 +39,7 @@ fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
         problems
             .extend(node.problems.iter().map(|problem| render_problem(&node.hostname, problem)));
     }
-    let list = |title: &str, items: &[String]| {
-        let content = html! { ul.findings { @for item in items { li { (item) } } } };
-        html! { @if !items.is_empty() { (section(title, &content)) } }
-    };
+
     html! {
         div.actions.verdict {
             @if problems.is_empty() { b.success { "No problems found" } }
@@ -51,13 +48,19 @@ fn render(Diagnosis { report, notes }: &Diagnosis, now: SystemTime) -> Markup {
             button type="button" data-reload { "Run again" }
         }
         @if !problems.is_empty() { ul.findings { @for problem in &problems { (problem) } } }
-        (list("Not checked", &report.skipped_checks))
-        (list("Notes", notes))
+        (findings("Not checked", &report.skipped_checks))
+        (findings("Notes", notes))
         (section("Nodes", &table(
             ["Node", "Result", "Checked", "Repaired since startup"],
             report.nodes.iter().map(node_row),
         )))
     }
+}
+
+/// Renders a section with a list, unless `items` is empty.
+fn findings(title: &str, items: &[String]) -> Markup {
+    let content = html! { ul.findings { @for item in items { li { (item) } } } };
+    html! { @if !items.is_empty() { (section(title, &content)) } }
 }
 
 fn render_problem(place: &str, problem: &Problem) -> Markup {

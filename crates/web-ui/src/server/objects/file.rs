@@ -41,11 +41,13 @@ fn group<'a, K: Kind>(files: &'a [File], cluster: &'a ClusterState) -> Vec<Histo
             uses.entry(id).or_default().push((service.spec_name(), target));
         }
     }
+
     let mut groups: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for file in files {
         let uses = uses.remove(file.id.as_str()).unwrap_or_default();
         groups.entry(&file.base_name).or_default().push((file, uses));
     }
+
     let mut histories = Vec::new();
     for (name, mut versions) in groups {
         versions.sort_by_key(|(file, _)| Reverse(file.meta.created_index));
@@ -58,8 +60,18 @@ fn group<'a, K: Kind>(files: &'a [File], cluster: &'a ClusterState) -> Vec<Histo
 impl<'a> History<'a> {
     /// Returns the newest version in use or, if there is none, the newest version.
     fn current(&self) -> &'a File {
-        // A group is created for its first version.
-        self.versions.iter().find(|(_, uses)| !uses.is_empty()).unwrap_or(&self.versions[0]).0
+        let in_use = self.versions.iter().find(|(_, uses)| !uses.is_empty());
+        // A history has at least one version.
+        let (file, _) = in_use.unwrap_or(&self.versions[0]);
+        file
+    }
+
+    /// Returns the version that `name` selects: the current one for the shared name.
+    fn find(&self, name: &str) -> Option<&'a File> {
+        if self.name == name {
+            return Some(self.current());
+        }
+        self.versions.iter().map(|(file, _)| *file).find(|file| file.name == name)
     }
 
     fn services(&self) -> BTreeSet<&'a str> {
@@ -73,19 +85,23 @@ impl<'a> History<'a> {
 
     /// Renders the buttons that the user may use. `content` is the initial text of an update.
     fn buttons<K: Kind>(&self, permissions: &Permissions, content: Option<&str>) -> Markup {
-        let (current, services) = (self.current(), self.services());
+        let current = self.current();
+        let services = self.services();
         if !permissions.may_change_object(Some(&current.annotations)) {
             return html! {};
         }
+
         let is_system = stack::is_system(Some(&current.annotations.labels));
         let has_base = self.versions.iter().any(|(file, _)| file.name == self.name);
         let name = if has_base { self.name } else { &current.name };
-        let (object, next) = (format!("{} {name}", K::NOUN), format!("/{}", K::PLURAL));
+        let object = format!("{} {name}", K::NOUN);
+        let next = format!("/{}", K::PLURAL);
         let url = action_url([K::PLURAL, "remove"], name, "");
         let remove = ConfirmButton::remove(&object, url, "The data will be deleted permanently.");
         let remove = ConfirmButton { next: Some(&next), ..remove };
+
         html! {
-            @if let Some(content) = content.filter(|_| !is_system) {
+            @if !is_system && let Some(content) = content {
                 (action::update_button::<K>(self.name, content, services.len()))
             }
             @if services.is_empty() { (remove.render()) }
@@ -104,9 +120,11 @@ fn size(file: &File) -> Markup {
 /// Renders all secrets or configs.
 pub async fn list<K: Kind>(context: Context) -> Panel {
     let files = K::list(&context.client).await?;
-    let (cluster, permissions) = (context.cluster(), &context.permissions);
+    let cluster = context.cluster();
+    let permissions = &context.permissions;
     let histories = group::<K>(&files, &cluster);
-    let row = |history: &History<'_>| {
+
+    let rows = histories.iter().map(|history| {
         let current = history.current();
         [
             link(K::NOUN, history.name),
@@ -118,7 +136,8 @@ pub async fn list<K: Kind>(context: Context) -> Panel {
             // A config is edited on its own page, which has its content.
             history.buttons::<K>(permissions, current.data.is_none().then_some("")),
         ]
-    };
+    });
+
     let noun = capitalize(K::NOUN);
     let headers = [noun.as_str(), "Stack", "Used by", "Size", "Versions", "Updated", ACTIONS];
     let message = format!("No {} yet. To create one from a file:", K::PLURAL);
@@ -126,7 +145,7 @@ pub async fn list<K: Kind>(context: Context) -> Panel {
     Ok(fragment_response(html! {
         div.actions { @if permissions.may_operate() { (action::create_button::<K>(permissions)) } }
         @if histories.is_empty() { (empty(&message, &command)) }
-        @else { (table(headers, histories.iter().map(row))) }
+        @else { (table(headers, rows)) }
     }))
 }
 
@@ -135,17 +154,16 @@ pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Pan
     let files = K::list(&context.client).await?;
     let cluster = context.cluster();
     let histories = group::<K>(&files, &cluster);
-    let found = histories.iter().find_map(|history| match history.name == name {
-        true => Some((history, history.current())),
-        false => history.versions.iter().find(|(f, _)| f.name == name).map(|(f, _)| (history, *f)),
-    });
+    let found = histories.iter().find_map(|history| Some((history, history.find(&name)?)));
     let Some((history, file)) = found else {
         return Ok(fragment_response(missing(K::NOUN, &name)));
     };
+
     let content = file.data.as_deref().and_then(|data| std::str::from_utf8(data).ok());
     let content = content.filter(|content| !content.contains('\0'));
     // A text area would change the line endings.
     let editable = content.filter(|content| !content.contains('\r')).unwrap_or_default();
+
     Ok(fragment_response(html! {
         (properties([
             ("Version of", html! { @if history.name != name { (link(K::NOUN, history.name)) } }),
@@ -172,6 +190,7 @@ fn use_table<K: Kind>(history: &History<'_>) -> Markup {
         let command = format!("swarmctl service update --{}-add {} SERVICE", K::NOUN, history.name);
         return empty(&format!("No service uses this {}. To add it to one:", K::NOUN), &command);
     }
+
     uses.sort();
     let rows = uses.into_iter().map(|(service, target)| [link("service", service), text(target)]);
     section("Used by", &table(["Service", "Delivered as"], rows))

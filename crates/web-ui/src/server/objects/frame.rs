@@ -53,12 +53,14 @@ pub const PAGES: [Page; 21] = [
 
 /// Returns whether `path` belongs to a frame.
 pub fn is_page(path: &str) -> bool {
-    let matches = |route: &str| {
-        let mut segments = route.split('/').zip(path.split('/'));
-        route.matches('/').count() == path.matches('/').count()
-            && segments.all(|(pattern, segment)| pattern == segment || pattern.starts_with('{'))
-    };
-    path == "/search" || PAGES.iter().any(|page| matches(page.route))
+    path == "/search" || PAGES.iter().any(|page| matches_route(page.route, path))
+}
+
+/// Returns whether `path` matches `route`, in which `{name}` stands for one segment.
+fn matches_route(route: &str, path: &str) -> bool {
+    let mut segments = route.split('/').zip(path.split('/'));
+    route.matches('/').count() == path.matches('/').count()
+        && segments.all(|(pattern, segment)| pattern == segment || pattern.starts_with('{'))
 }
 
 /// Query of a page.
@@ -82,6 +84,7 @@ pub async fn show(
 ) -> Result<Response, HttpError> {
     let page = PAGES.iter().find(|page| page.route == route.as_str());
     let page = page.ok_or_else(HttpError::not_found)?;
+
     let noun = page.route.split('/').nth(1).unwrap_or_default();
     let params: Vec<&str> = params.iter().map(|(_, value)| value).collect();
     let title = match params.last() {
@@ -89,9 +92,11 @@ pub async fn show(
         Some(name) => (*name).to_owned(),
         None => capitalize(noun),
     };
+
     let has_cve_form = page.route == "/vulnerabilities";
     let selection = if has_cve_form { ("cve", &*query.cve) } else { ("node", &*query.node) };
     let panel = api_path(&[&["panel", noun][..], &params[..]].concat(), &[selection]);
+
     let plural = format!("{}s", noun.strip_suffix('s').unwrap_or(noun));
     let has_streams = noun == "container" && user.permissions.is_admin();
     let main = html! {
@@ -109,6 +114,7 @@ pub async fn show(
         div.object-panel data-load=(panel) data-interval=[page.interval] {}
         (extra_panels(noun, &params, has_streams))
     };
+
     let (scripts, styles) = assets(noun, has_streams);
     let layout = Layout { title: &title, path: uri.path(), scripts, styles, ..Layout::default() };
     Ok(server.render_page(layout, &user, &headers, &main))
@@ -116,11 +122,14 @@ pub async fn show(
 
 /// Returns the scripts and styles of a page.
 fn assets(noun: &str, has_streams: bool) -> (&'static [&'static str], &'static [&'static str]) {
-    match noun {
-        _ if has_streams => (
+    if has_streams {
+        return (
             &["objects.js", "xterm.js", "xterm-fit.js", "logs.js", "terminal.js"],
             &["objects.css", "xterm.css"],
-        ),
+        );
+    }
+
+    match noun {
         "clients" => (&["objects.js", "credentials.js"], &["objects.css"]),
         _ => (&["objects.js"], &["objects.css"]),
     }
@@ -169,6 +178,7 @@ pub async fn show_search(
             div.object-panel data-load=(api_path(&["panel", "nodes", "search"], &[("q", text)])) {}
         }
     };
+
     let (scripts, styles) = assets("search", false);
     let layout = Layout { title: "Search", path: "/search", scripts, styles, ..Layout::default() };
     server.render_page(layout, &user, &headers, &main)

@@ -2,6 +2,7 @@
 
 pub mod action;
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, Query};
@@ -56,10 +57,17 @@ pub struct Image<'a> {
 
 /// Returns the tags of an image or, if it was pulled by digest, its repositories.
 fn names(image: &ImageSummary) -> Vec<&str> {
-    let is_named = |name: &&str| !name.starts_with("<none>");
     let tags: Vec<&str> = image.repo_tags.iter().map(String::as_str).filter(is_named).collect();
+    if !tags.is_empty() {
+        return tags;
+    }
+
     let repositories = image.repo_digests.iter().filter_map(|name| name.split('@').next());
-    if tags.is_empty() { repositories.filter(is_named).collect() } else { tags }
+    repositories.filter(is_named).collect()
+}
+
+fn is_named(name: &&str) -> bool {
+    !name.starts_with("<none>")
 }
 
 /// Groups the images of the nodes by ID. The result is sorted by name, with unnamed images last.
@@ -70,14 +78,19 @@ pub fn group(inventories: &[(Node, Inventory)]) -> Vec<Image<'_>> {
         for container in &inventory.containers {
             users.entry(&container.image_id).or_default().push(container);
         }
+
         for summary in &inventory.images {
-            let new = || Image { summary, names: BTreeSet::new(), replicas: Vec::new() };
-            let image = images.entry(&summary.id).or_insert_with(new);
+            let image = images.entry(&summary.id).or_insert_with(|| Image {
+                summary,
+                names: BTreeSet::new(),
+                replicas: Vec::new(),
+            });
             let containers = users.remove(summary.id.as_str()).unwrap_or_default();
             image.names.extend(names(summary));
             image.replicas.push(Replica { node, summary, containers });
         }
     }
+
     let mut images: Vec<Image<'_>> = images.into_values().collect();
     // Workers pull by digest, so they report only the repository of an image that a manager has tagged.
     for Image { names, .. } in &mut images {
@@ -85,9 +98,12 @@ pub fn group(inventories: &[(Node, Inventory)]) -> Vec<Image<'_>> {
         let repositories: BTreeSet<&str> = tagged.map(|(repository, _)| repository).collect();
         names.retain(|name| !repositories.contains(name));
     }
+
     images.sort_by(|a, b| match (a.names.first(), b.names.first()) {
         (Some(a), Some(b)) => natural_cmp(a, b),
-        (a, b) => b.cmp(&a),
+        (Some(_), None) => Ordering::Less,
+        (None, Some(_)) => Ordering::Greater,
+        (None, None) => Ordering::Equal,
     });
     images
 }
@@ -110,7 +126,9 @@ impl Image<'_> {
 }
 
 fn users(replicas: &[Replica<'_>]) -> Markup {
-    let (mut services, mut links) = (BTreeSet::new(), Vec::new());
+    let mut services = BTreeSet::new();
+    let mut links = Vec::new();
+
     for replica in replicas {
         for container in &replica.containers {
             match container.labels.get(SERVICE_LABEL) {
@@ -126,9 +144,11 @@ fn users(replicas: &[Replica<'_>]) -> Markup {
 /// Renders the images of one node or of all nodes.
 pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
     let results = context.query_nodes(&target.node, READ_TIMEOUT, Inventory::fetch).await?;
-    let (images, cluster) = (group(&results.responses), context.cluster());
+    let images = group(&results.responses);
+    let cluster = context.cluster();
     let is_admin = context.permissions.is_admin();
-    let row = |image: &Image<'_>| {
+
+    let rows = images.iter().map(|image| {
         [
             image.link(),
             html! { code { (short_image_id(&image.summary.id)) } },
@@ -138,7 +158,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
             users(&image.replicas),
             html! { @if let [only] = &image.replicas[..] { (remove_button(only, is_admin)) } },
         ]
-    };
+    });
     let headers = ["Image", "ID", "Size", "Created", "Nodes", "Used by", ACTIONS];
     Ok(fragment_response(html! {
         div.actions {
@@ -148,7 +168,7 @@ pub async fn list(context: Context, Query(target): Query<Target>) -> Panel {
         (results.failure_notice())
         @if images.is_empty() {
             (empty("No images. Nodes pull them for their tasks, or with:", "swarmctl pull nginx"))
-        } @else { (table(headers, images.iter().map(row))) }
+        } @else { (table(headers, rows)) }
     }))
 }
 
@@ -156,6 +176,7 @@ fn remove_button(replica: &Replica<'_>, is_admin: bool) -> Markup {
     if !is_admin || !replica.containers.is_empty() {
         return html! {};
     }
+
     let Replica { node, summary, .. } = replica;
     let name = names(summary).first().copied().unwrap_or(short_image_id(&summary.id));
     let object = format!("image {name} from {}", node.hostname());
@@ -173,15 +194,17 @@ pub async fn details(context: Context, Path(id): Path<String>) -> Panel {
         let missing = missing("image", short_image_id(&id));
         return Ok(fragment_response(html! { (results.failure_notice()) (missing) }));
     };
-    let row = |replica: &Replica<'_>| {
+
+    let rows = image.replicas.iter().map(|replica| {
         [
             node_link(replica.node),
             text(&names(replica.summary).join(", ")),
             users(std::slice::from_ref(replica)),
             remove_button(replica, context.permissions.is_admin()),
         ]
-    };
-    let nodes = table(["Node", "Names", "Used by", ACTIONS], image.replicas.iter().map(row));
+    });
+    let nodes = table(["Node", "Names", "Used by", ACTIONS], rows);
+
     Ok(fragment_response(html! {
         (results.failure_notice())
         (properties([

@@ -42,35 +42,43 @@ pub async fn fetch(context: &Context) -> Result<Vec<Network>, HttpError> {
 /// Renders the cluster's networks.
 pub async fn list(context: Context) -> Panel {
     let networks = fetch(&context).await?;
-    let (cluster, permissions) = (context.cluster(), &context.permissions);
-    let row = |network: &Network| {
-        let services = services(&cluster, network);
-        let links: Vec<Markup> = services.iter().map(|s| link("service", s.name())).collect();
-        [
-            link("network", network.name()),
-            stack_link(network),
-            html! { (network.driver().name()) " " span.muted { (features(network)) } },
-            text(&subnets(network)),
-            used_by(&links),
-            remove_button(network, permissions, &services, None),
-        ]
-    };
+    let cluster = context.cluster();
+    let permissions = &context.permissions;
+
+    let rows = networks.iter().map(|network| row(&cluster, network, permissions));
     let headers = ["Network", "Stack", "Driver", "Subnets", "Used by", ACTIONS];
     Ok(fragment_response(html! {
         div.actions { @if permissions.may_operate() { (create_button(permissions)) } }
-        @if !networks.is_empty() { (table(headers, networks.iter().map(row))) }
+        @if !networks.is_empty() { (table(headers, rows)) }
         @if networks.iter().all(Network::is_ingress) {
             (empty("No networks yet. To create one:", "swarmctl network create backend"))
         }
     }))
 }
 
+fn row(cluster: &ClusterState, network: &Network, permissions: &Permissions) -> [Markup; 6] {
+    let services = services(cluster, network);
+    let links: Vec<Markup> =
+        services.iter().map(|service| link("service", service.name())).collect();
+
+    [
+        link("network", network.name()),
+        stack_link(network),
+        html! { (network.driver().name()) " " span.muted { (features(network)) } },
+        text(&subnets(network)),
+        used_by(&links),
+        remove_button(network, permissions, &services, None),
+    ]
+}
+
+fn is_attached(service: &Service, network: &Network) -> bool {
+    service.networks().iter().any(|attachment| attachment.target == network.id)
+        || (network.is_ingress() && service.needs_ingress_network())
+}
+
 fn services<'a>(cluster: &'a ClusterState, network: &Network) -> Vec<&'a Service> {
-    let is_attached = |service: &&Service| {
-        service.networks().iter().any(|attachment| attachment.target == network.id)
-            || (network.is_ingress() && service.needs_ingress_network())
-    };
-    let mut services: Vec<&Service> = cluster.services.values().filter(is_attached).collect();
+    let mut services: Vec<&Service> =
+        cluster.services.values().filter(|service| is_attached(service, network)).collect();
     services.sort_by(|a, b| natural_cmp(a.name(), b.name()));
     services
 }
@@ -105,6 +113,7 @@ fn remove_button(
     if !is_allowed || spec.ingress || !services.is_empty() {
         return html! {};
     }
+
     let object = format!("network {}", network.name());
     let url = action_url(["networks", "remove"], &network.id, "");
     let button = ConfirmButton::remove(&object, url, "The network will be deleted on all nodes.");
@@ -112,7 +121,8 @@ fn remove_button(
 }
 
 fn create_button(permissions: &Permissions) -> Markup {
-    let (title, url) = ("Create an overlay network", "/networks/create".to_owned());
+    let title = "Create an overlay network";
+    let url = "/networks/create".to_owned();
     FormButton { verb: "Create network", title, url, class: "primary" }.render(&html! {
         (name_fields(permissions))
         (optional_field("Subnet", "subnet", "Optional, such as 10.20.0.0/24."))
@@ -129,11 +139,13 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
     let Some(network) = response.and_then(|response| response.network) else {
         return Ok(fragment_response(missing("network", &name)));
     };
+
     let request =
         GetAddressUsageRequest { networks: vec![network.id.clone()], ..Default::default() };
     let usage = call!(context.client, get_address_usage, request).ok();
     let usage = usage.and_then(|mut usage| usage.networks.pop()).filter(|usage| usage.size > 0);
     let addresses = usage.map(|usage| format!("{} of {}", usage.free, usage.size));
+
     let cluster = context.cluster();
     let services = services(&cluster, &network);
     let command = format!("swarmctl service update --network-add {} SERVICE", network.name());
@@ -162,40 +174,54 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
 
 fn service_table(cluster: &ClusterState, network: &Network, services: &[&Service]) -> Markup {
     let tasks = cluster.tasks_by_service();
-    let address = |task: &Task| {
-        let attachment = task.networks.iter().find(|a| a.network_id == network.id);
-        let attachment = attachment.filter(|_| task.should_run() && !task.is_terminal())?;
-        Some(html! { a href={ "/task/" (task.id) } { (attachment.address) } })
-    };
-    let row = |service: &&Service| {
-        let attachments = service.networks().iter().filter(|a| a.target == network.id);
-        let aliases: Vec<String> = attachments.flat_map(|a| a.aliases.clone()).collect();
-        let mut virtual_ips = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
-        let virtual_ip = virtual_ips.find(|ip| ip.network_id == network.id);
-        let tasks = tasks.get(service.id.as_str()).into_iter().flatten();
-        let addresses: Vec<Markup> = tasks.filter_map(|task| address(task)).collect();
-        [
-            link("service", service.name()),
-            text(&aliases.join(", ")),
-            text(virtual_ip.map_or("", |ip| &ip.address)),
-            link_list(&addresses),
-        ]
-    };
-    table(["Service", "Aliases", "Virtual IP", "Task addresses"], services.iter().map(row))
+    let rows = services.iter().map(|service| {
+        let tasks = tasks.get(service.id.as_str()).map_or(&[][..], Vec::as_slice);
+        service_row(network, service, tasks)
+    });
+    table(["Service", "Aliases", "Virtual IP", "Task addresses"], rows)
+}
+
+fn service_row(network: &Network, service: &Service, tasks: &[&Task]) -> [Markup; 4] {
+    let attachments =
+        service.networks().iter().filter(|attachment| attachment.target == network.id);
+    let aliases: Vec<String> =
+        attachments.flat_map(|attachment| attachment.aliases.clone()).collect();
+
+    let mut virtual_ips = service.endpoint.iter().flat_map(|endpoint| &endpoint.virtual_ips);
+    let virtual_ip = virtual_ips.find(|ip| ip.network_id == network.id);
+
+    let mut addresses = Vec::new();
+    for task in tasks.iter().filter(|task| task.should_run() && !task.is_terminal()) {
+        if let Some(attachment) =
+            task.networks.iter().find(|attachment| attachment.network_id == network.id)
+        {
+            addresses.push(html! { a href={ "/task/" (task.id) } { (attachment.address) } });
+        }
+    }
+
+    [
+        link("service", service.name()),
+        text(&aliases.join(", ")),
+        text(virtual_ip.map_or("", |ip| &ip.address)),
+        link_list(&addresses),
+    ]
 }
 
 /// Renders the networks that exist on one node only, except for the predefined ones.
 pub async fn list_local(context: Context) -> Panel {
     let request = |engine: Engine| async move {
         let mut networks = engine.list_networks("").await?;
-        networks.retain(|n| n.scope == "local" && !is_predefined_network(&n.name));
+        networks
+            .retain(|network| network.scope == "local" && !is_predefined_network(&network.name));
         Ok(networks)
     };
     let results = context.query_nodes("", READ_TIMEOUT, request).await?;
+
     let mut rows = Vec::new();
     for (node, networks) in &results.responses {
         rows.extend(networks.iter().map(|network| local_row(node, network, &context.permissions)));
     }
+
     let content = html! {
         (results.failure_notice())
         @if rows.is_empty() { p.muted { "The nodes have only bridge, host and none." } }
@@ -243,6 +269,7 @@ pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<St
         ipv6,
         ..NetworkSpec::default()
     };
+
     let response =
         call!(context.client, create_network, CreateNetworkRequest { spec: Some(spec) })?;
     Ok([vec![format!("Created network {name}")], response.warnings].concat().join("\n"))

@@ -25,6 +25,7 @@ pub async fn list(context: Context) -> Panel {
         let notice = html! { div.empty { p { "Only admins can view notification targets." } } };
         return Ok(fragment_response(notice));
     }
+
     let request = ListNotificationTargetsRequest {};
     let targets = call!(context.client, list_notification_targets, request)?.targets;
     let headers = ["Target", "Receiver", "Events", "Status", "Last delivery", ACTIONS];
@@ -39,14 +40,16 @@ pub async fn list(context: Context) -> Panel {
 fn row(target: &NotificationTarget) -> [Markup; 6] {
     let events: Vec<&str> = target.events().map(EventType::name).collect();
     let object = format!("target {}", target.name());
-    let url = |action| action_url(["notifications", action], &target.id, "");
+    let test_url = action_url(["notifications", "test"], &target.id, "");
+    let remove_url = action_url(["notifications", "remove"], &target.id, "");
+
     let test = ConfirmButton {
         verb: "Test",
         is_destructive: false,
-        ..ConfirmButton::remove(&object, url("test"), "Sends a test notification.")
+        ..ConfirmButton::remove(&object, test_url, "Sends a test notification.")
     };
-    let remove =
-        ConfirmButton::remove(&object, url("remove"), "Undelivered notifications are lost.");
+    let remove = ConfirmButton::remove(&object, remove_url, "Undelivered notifications are lost.");
+
     [
         text(target.name()),
         text(&target.origin),
@@ -69,7 +72,9 @@ fn create_button() -> Markup {
             }
         }
     };
-    let (title, url) = ("Add a notification target", "/notifications/create".to_owned());
+
+    let title = "Add a notification target";
+    let url = "/notifications/create".to_owned();
     FormButton { verb: "Add target", title, url, class: "primary" }.render(&html! {
         (required_field("Name", "name", ""))
         (required_field("Webhook URL", "url", "Receives all events. Only its host is shown later."))

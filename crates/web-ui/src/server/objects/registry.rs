@@ -30,17 +30,20 @@ pub async fn overview(context: Context) -> Panel {
             (cache_section(&cluster.registry_caches))
         }));
     };
+
     let retention = cluster.registry_retention.unwrap_or_default();
     let is_admin = context.permissions.is_admin();
     let client = context.client.with_attempt_timeout(ACTION_TIMEOUT);
     let listing = call!(client, list_registry_images, ListRegistryImagesRequest {})?;
     let host = registry.hosts.first().map_or("", String::as_str);
+
     let images = if listing.images.is_empty() {
         empty("No images yet. To push one:", "swarmctl build --push -t web .")
     } else {
         let headers = ["Image", "Digest", "Pushed", "Size", "Signed", "Used by", ACTIONS];
         table(headers, listing.images.iter().map(|image| image_row(image, is_admin)))
     };
+
     let rules = if retention.rules.is_empty() {
         let command = "swarmctl registry retention add --keep-last 10 '*'";
         empty("No rules yet, so all tags are kept. To add one:", command)
@@ -48,6 +51,7 @@ pub async fn overview(context: Context) -> Panel {
         let headers = ["Prefix", "Keep last", "Keep within", "Keep tags"];
         table(headers, retention.rules.iter().map(rule_row))
     };
+
     Ok(fragment_response(html! {
         @if is_admin { div.actions { (collect_button()) } }
         (summary(host, listing.stored_bytes, &retention))
@@ -58,7 +62,8 @@ pub async fn overview(context: Context) -> Panel {
 }
 
 fn cache_section(caches: &[RegistryCache]) -> Markup {
-    let rows = caches.iter().map(|c| [text(&c.upstream), text(&c.url), text(&c.service)]);
+    let rows =
+        caches.iter().map(|cache| [text(&cache.upstream), text(&cache.url), text(&cache.service)]);
     let list = table(["Registry", "URL", "Service"], rows);
     html! { @if !caches.is_empty() { (section("Pull-through caches", &list)) } }
 }
@@ -72,6 +77,7 @@ fn summary(host: &str, stored_bytes: u64, retention: &RegistryRetention) -> Mark
             @else { span.danger { (last.error) } }
         }
     };
+
     properties([
         ("Address", text(host)),
         ("Size", text(&format_size(stored_bytes))),
@@ -85,10 +91,12 @@ fn image_row(image: &RegistryImage, is_admin: bool) -> [Markup; 7] {
     let label =
         format!("{}:{}", name.repository, if name.tag.is_empty() { "<none>" } else { &name.tag });
     let object = format!("image {label}");
+
     // With the digest, the request fails if the tag has moved since the page was rendered.
     let url = action_url(["registry", "remove"], &name.to_string(), "");
     let consequence = "Without another tag, the image and its signatures are deleted.";
     let users: Vec<Markup> = image.users.iter().map(|user| text(user)).collect();
+
     [
         text(&label),
         html! { code title=(name.digest) { (short_image_id(&name.digest)) } },

@@ -80,12 +80,15 @@ async fn load(
     let request = ListRoutesRequest { service_ids, include_endpoints: false };
     let warnings = call!(context.client, list_routes, request)?.warnings;
     let mut status = LiveStatus { warnings, ..LiveStatus::default() };
+
     for summary in certificate::fetch(context).await? {
         let host = summary.certificate.unwrap_or_default().host().to_owned();
         status.certificates.insert(host, summary.status.unwrap_or_default());
     }
+
     let usage = context.client.usage().get_usage(GetUsageRequest::default()).await;
     status.traffic = usage.ok().map(|response| response.into_inner().traffic);
+
     let cluster = context.cluster();
     Ok(Some(render(&cluster, &select(&cluster, &is_selected), &status)))
 }
@@ -113,6 +116,7 @@ fn render(cluster: &ClusterState, services: &[&Service], status: &LiveStatus) ->
         routes.extend(effective_routes(service).iter().map(|route| (route, service)));
     }
     routes.sort_by(|(a, _), (b, _)| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
+
     let rows = routes.iter().map(|(route, service)| row(cluster, service, route, status));
     html! {
         @for warning in &status.warnings { p.notice.warning { (warning) } }
@@ -128,9 +132,11 @@ fn row(
 ) -> [Markup; 9] {
     let summary = ServiceSummary::new(cluster, service, &[]);
     let has_certificate = swarm_api::certificate::is_required(route);
-    let certificate = status.certificates.get(&route.host).filter(|_| has_certificate);
-    let rate = status.traffic.as_ref().map(|rates| rates.get(&service.id).copied());
-    let rate = rate.map(Option::unwrap_or_default);
+    let certificate = if has_certificate { status.certificates.get(&route.host) } else { None };
+    // A service without traffic has no entry, and is shown with rates of 0.
+    let rate =
+        status.traffic.as_ref().map(|rates| rates.get(&service.id).copied().unwrap_or_default());
+
     [
         html! {
             (route.name())

@@ -47,6 +47,7 @@ impl Matches {
         let names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         let id = id.strip_prefix("sha256:").unwrap_or(id);
         let has_id = self.text.len() >= MIN_ID_PREFIX && id.starts_with(&self.text);
+
         if has_id || names.iter().any(|name| name.contains(&self.text)) {
             let [link, details] = row();
             self.rows.push((names.first() != Some(&self.text), [link, text(kind), details]));
@@ -69,26 +70,33 @@ impl Matches {
 /// Searches the objects that the managers store.
 pub async fn cluster_objects(context: Context, Query(query): Query<SearchQuery>) -> Panel {
     let mut matches = Matches::new(&query);
+
     for stack in call!(context.client, list_stacks, ListStacksRequest::default())?.stacks {
         let details = pluralize(stack.services as usize, "service");
         matches.add("stack", &[&stack.name], "", || [link("stack", &stack.name), text(&details)]);
     }
+
     search_cache(&context.cluster(), &mut matches);
+
     for network in network::fetch(&context).await? {
         let row = || [link("network", network.name()), text(&network.subnet)];
         matches.add("network", &[network.name()], &network.id, row);
     }
+
     for volume in call!(context.client, list_volumes, ListVolumesRequest::default())?.volumes {
         let row = || [link("volume", &volume.name), text(&volume.hostname)];
         matches.add("volume", &[&volume.name], "", row);
     }
+
     search_files::<Secrets>(&context, &mut matches).await?;
     search_files::<Configs>(&context, &mut matches).await?;
+
     let cluster = call!(context.client, get_cluster, GetClusterRequest {})?.cluster;
     for client in cluster.unwrap_or_default().api_clients {
         let link = html! { a href={ "/clients?q=" (client.name) } { (client.name) } };
         matches.add("client", &[&client.name], &client.id, || [link, text(client.role().as_str())]);
     }
+
     Ok(fragment_response(matches.render("Cluster objects", &html! {})))
 }
 
@@ -98,6 +106,7 @@ fn search_cache(cluster: &ClusterState, matches: &mut Matches) {
         let image = without_digest(container.map_or("", |container| &container.image));
         let row = || [link("service", service.name()), text(&image)];
         matches.add("service", &[service.name(), &image], &service.id, row);
+
         for route in effective_routes(service) {
             let name = route.name();
             matches.add("route", &[&name], "", || {
@@ -106,11 +115,13 @@ fn search_cache(cluster: &ClusterState, matches: &mut Matches) {
             });
         }
     }
+
     for node in cluster.sorted_nodes() {
         let address = node.status.as_ref().map_or("", |status| &status.addr);
         let row = || [node_link(node), text(address)];
         matches.add("node", &[node.hostname(), address], &node.id, row);
     }
+
     // Names of tasks would repeat every matching service.
     for task in cluster.tasks.values() {
         matches.add("task", &[], &task.id, || {
@@ -131,18 +142,24 @@ async fn search_files<K: Kind>(context: &Context, matches: &mut Matches) -> Resu
 pub async fn node_objects(context: Context, Query(query): Query<SearchQuery>) -> Panel {
     let results = context.query_nodes("", READ_TIMEOUT, Inventory::fetch).await?;
     let mut matches = Matches::new(&query);
+
     for (node, inventory) in &results.responses {
-        for container in inventory.containers.iter().filter(|c| !c.labels.contains_key(TASK_LABEL))
+        for container in inventory
+            .containers
+            .iter()
+            .filter(|container| !container.labels.contains_key(TASK_LABEL))
         {
             let details = format!("{} on {}", container.state, node.hostname());
             let row = || [container_link(node, container.name()), text(&details)];
             matches.add("container", &[container.name(), &container.image], &container.id, row);
         }
     }
+
     for image in image::group(&results.responses) {
         let names = Vec::from_iter(image.names.iter().copied());
         matches.add("image", &names, &image.summary.id, || [image.link(), image.node_links()]);
     }
+
     Ok(fragment_response(matches.render("Containers and images", &results.failure_notice())))
 }
 

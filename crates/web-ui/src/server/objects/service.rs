@@ -25,12 +25,14 @@ pub async fn summary(context: Context, Path(service): Path<String>) -> Panel {
 
 fn render(cluster: &ClusterState, spec: &ServiceSpec) -> Markup {
     let Some(container) = spec.container() else { return html! {} };
+
     let resources = spec.task.as_ref().and_then(|task| task.resources.clone()).unwrap_or_default();
     let cgroup = container.cgroup.clone().unwrap_or_default();
     let gpus = container.host_access.iter().flat_map(|access| &access.gpus);
     let limits = describe_resources(resources.limits.as_ref());
     let uses = uses(cluster, spec, container);
     let hooks = hook_rows(container);
+
     let content = html! {
         (properties([
             ("Limits", text(if limits.is_empty() { "none" } else { &limits })),
@@ -50,12 +52,18 @@ fn describe_resources(resources: Option<&Resources>) -> String {
     let Some(Resources { nano_cpus, memory_bytes, pids, .. }) = resources else {
         return String::new();
     };
-    let parts = [
-        (*nano_cpus > 0).then(|| format!("{} CPUs", *nano_cpus as f64 / NANO_CPUS_PER_CPU)),
-        (*memory_bytes > 0).then(|| size::format_binary(memory_bytes.unsigned_abs())),
-        (*pids > 0).then(|| format!("{pids} processes")),
-    ];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+
+    let mut parts = Vec::new();
+    if *nano_cpus > 0 {
+        parts.push(format!("{} CPUs", *nano_cpus as f64 / NANO_CPUS_PER_CPU));
+    }
+    if *memory_bytes > 0 {
+        parts.push(size::format_binary(memory_bytes.unsigned_abs()));
+    }
+    if *pids > 0 {
+        parts.push(format!("{pids} processes"));
+    }
+    parts.join(", ")
 }
 
 fn describe_gpus(request: &GpuRequest) -> String {
@@ -69,23 +77,28 @@ fn describe_gpus(request: &GpuRequest) -> String {
 
 /// Returns a row for each network, mount, secret, config and dependency.
 fn uses(cluster: &ClusterState, spec: &ServiceSpec, container: &ContainerSpec) -> Vec<[Markup; 3]> {
-    let mut rows: Vec<_> = spec.networks().iter().map(|n| network_row(cluster, n)).collect();
+    let mut rows: Vec<_> =
+        spec.networks().iter().map(|attachment| network_row(cluster, attachment)).collect();
     rows.extend(container.mounts.iter().map(mount_row));
-    rows.extend(container.secrets.iter().map(|secret| {
+
+    for secret in &container.secrets {
         let target = match (&secret.env, &secret.file) {
             (Some(env), _) => html! { "variable " code { (env.name) } },
             (None, file) => html! { @if let Some(file) = file { "file " (file.name) } },
         };
-        [link("secret", &secret.secret_name), text("secret"), target]
-    }));
-    rows.extend(container.configs.iter().map(|config| {
+        rows.push([link("secret", &secret.secret_name), text("secret"), target]);
+    }
+
+    for config in &container.configs {
         let target = html! { @if let Some(file) = &config.file { "file " (file.name) } };
-        [link("config", &config.config_name), text("config"), target]
-    }));
-    rows.extend(spec.depends_on.iter().map(|dependency| {
+        rows.push([link("config", &config.config_name), text("config"), target]);
+    }
+
+    for dependency in &spec.depends_on {
         let details = if dependency.restart { "restarts this service when updated" } else { "" };
-        [link("service", &dependency.service), text("dependency"), text(details)]
-    }));
+        rows.push([link("service", &dependency.service), text("dependency"), text(details)]);
+    }
+
     rows
 }
 
@@ -103,6 +116,7 @@ fn mount_row(mount: &Mount) -> [Markup; 3] {
     // A template is expanded for each task, so it names no single volume.
     let is_volume = kind == Type::Volume && swarm_api::name::validate_volume(&mount.source).is_ok();
     let subpath = if kind == Type::Image { &mount.image_subpath } else { &mount.volume_subpath };
+
     [
         match mount.source.as_str() {
             "" => text(&mount.target),
@@ -118,10 +132,12 @@ fn mount_row(mount: &Mount) -> [Markup; 3] {
 }
 
 fn hook_rows(container: &ContainerSpec) -> Vec<[Markup; 3]> {
-    let row = |stage: &str, hook: &Hook| {
-        let user = html! { (hook.user) @if hook.privileged { " " span.warning { "privileged" } } };
-        [text(stage), html! { code { (hook.command.join(" ")) } }, user]
-    };
-    let post_start = container.post_start.iter().map(|hook| row("after start", hook));
-    post_start.chain(container.pre_stop.iter().map(|hook| row("before stop", hook))).collect()
+    let post_start = container.post_start.iter().map(|hook| hook_row("after start", hook));
+    let pre_stop = container.pre_stop.iter().map(|hook| hook_row("before stop", hook));
+    post_start.chain(pre_stop).collect()
+}
+
+fn hook_row(stage: &str, hook: &Hook) -> [Markup; 3] {
+    let user = html! { (hook.user) @if hook.privileged { " " span.warning { "privileged" } } };
+    [text(stage), html! { code { (hook.command.join(" ")) } }, user]
 }

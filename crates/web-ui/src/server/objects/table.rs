@@ -27,8 +27,10 @@ pub fn table<const N: usize>(
     let mut rows: Vec<[Markup; N]> = rows.into_iter().take(MAX_ROWS + 1).collect();
     let is_truncated = rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
-    let has_content = |column: &usize| rows.iter().any(|row| !row[*column].0.is_empty());
-    let columns: Vec<usize> = (1..N).filter(has_content).collect();
+
+    let columns: Vec<usize> =
+        (1..N).filter(|&column| rows.iter().any(|row| !row[column].0.is_empty())).collect();
+
     html! {
         table.objects {
             thead { tr {
@@ -90,7 +92,8 @@ pub fn ago(at: Option<&Timestamp>) -> Markup {
 
 /// Renders the time since a Unix time in seconds.
 pub fn ago_unix(seconds: i64) -> Markup {
-    ago(Some(Timestamp { seconds, nanos: 0 }).filter(|_| seconds > 0).as_ref())
+    let at = (seconds > 0).then_some(Timestamp { seconds, nanos: 0 });
+    ago(at.as_ref())
 }
 
 /// Renders the time since a cluster object was created.
@@ -115,8 +118,10 @@ pub fn container_link(node: &Node, name: &str) -> Markup {
 
 /// Renders a link to the stack of an object, if it has one.
 pub fn stack_link(object: &impl Stored) -> Markup {
-    let stack = object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL));
-    stack.map_or_else(|| text(""), |stack| link("stack", stack))
+    match object.labels().and_then(|labels| labels.get(stack::NAMESPACE_LABEL)) {
+        Some(stack) => link("stack", stack),
+        None => text(""),
+    }
 }
 
 /// Renders the first links of a list. The others are hidden, but the list filter matches them.

@@ -13,6 +13,7 @@ use crate::server::fragment_response;
 /// Renders the rules and the keys.
 pub async fn policy(context: Context) -> Panel {
     let policy = call!(context.client, list_trust_keys, ListTrustKeysRequest {})?;
+
     let rules = if policy.rules.is_empty() {
         let command = "swarmctl trust policy add --key release registry.example.com";
         empty("No rules yet, so every image may run. To require a signature:", command)
@@ -20,12 +21,14 @@ pub async fn policy(context: Context) -> Panel {
         let rows = policy.rules.iter().map(|rule| rule_row(rule, &policy.keys));
         table(["Prefix", "Mode", "Images", "Signed by", "Maximum severity"], rows)
     };
+
     let keys = if policy.keys.is_empty() {
         empty("No keys yet. To create one:", "swarmctl trust key create release")
     } else {
         let rows = policy.keys.iter().map(|key| key_row(key, &policy.rules));
         table(["Key", "Type", "Rules", "Created", "Public key"], rows)
     };
+
     Ok(fragment_response(html! { (section("Rules", &rules)) (section("Keys", &keys)) }))
 }
 
@@ -74,6 +77,7 @@ fn key_row(key: &TrustKey, rules: &[TrustRule]) -> [Markup; 5] {
 pub async fn violations(context: Context) -> Panel {
     let client = context.client.with_attempt_timeout(ACTION_TIMEOUT);
     let status = call!(client, get_trust_status, GetTrustStatusRequest {})?;
+
     let headers = ["Workload", "Node", "Rule", "Mode", "Problem"];
     let content = html! {
         @for warning in &status.warnings { p.notice.warning { (warning) } }

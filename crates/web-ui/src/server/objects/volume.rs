@@ -3,7 +3,7 @@
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
 use swarm_api::object::Stored;
-use swarm_api::{Volume, VolumeOperation, VolumePhase};
+use swarm_api::{Volume, VolumePhase};
 use swarm_client::call;
 use swarm_client::engine::Engine;
 use swarm_client::volume::phase_name;
@@ -27,9 +27,11 @@ pub async fn details(context: Context, Path(name): Path<String>) -> Panel {
     let request = ListVolumesRequest { name: name.clone() };
     let summaries = call!(context.client, list_volumes, request)?.volumes;
     let targets = backup::targets(&context).await?;
+
     let cluster = context.cluster();
     let may_access = may_access_volume(&context.permissions, &cluster, &name);
     let is_only_copy = summaries.len() == 1;
+
     Ok(fragment_response(html! {
         @if summaries.is_empty() { (missing("volume", &name)) }
         @for summary in &summaries {
@@ -65,11 +67,15 @@ fn overview(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     let backup = volume.and_then(|volume| volume.backup.clone()).unwrap_or_default();
     let last = backup.last.unwrap_or_default();
     let services: Vec<Markup> = summary.services.iter().map(|name| link("service", name)).collect();
-    let node = cluster.nodes.get(&summary.node_id);
+    let node = match cluster.nodes.get(&summary.node_id) {
+        Some(node) => node_link(node),
+        None => text(&summary.hostname),
+    };
+
     html! {
         div data-last-backup=(last.id) { (status(cluster, summary, volume)) }
         (properties([
-            ("Node", node.map_or_else(|| text(&summary.hostname), node_link)),
+            ("Node", node),
             ("Size", text(&format_size(summary.size_bytes))),
             ("Driver", text(&summary.driver)),
             ("Services", used_by(&services)),
@@ -85,7 +91,8 @@ fn history(cluster: &ClusterState, volume: &Volume) -> Markup {
     if volume.history.is_empty() {
         return html! {};
     }
-    let row = |operation: &VolumeOperation| {
+
+    let rows = volume.history.iter().rev().map(|operation| {
         let phase = operation.phase();
         [
             text(operation.kind().noun()),
@@ -94,9 +101,9 @@ fn history(cluster: &ClusterState, volume: &Volume) -> Markup {
             ago(operation.phase_changed_at.as_ref()),
             html! { (operation.reason) @if !operation.error.is_empty() { " " (operation.error) } },
         ]
-    };
+    });
     let headers = ["Operation", "Result", "Node", "Ended", "Details"];
-    section("Recent operations", &table(headers, volume.history.iter().rev().map(row)))
+    section("Recent operations", &table(headers, rows))
 }
 
 fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
@@ -105,6 +112,7 @@ fn move_button(cluster: &ClusterState, summary: &VolumeSummary) -> Markup {
     if nodes.is_empty() || !summary.unavailable_reason.is_empty() {
         return html! {};
     }
+
     let title = format!("Move volume {}", summary.name);
     let select = html! {
         select name="node" { @for node in nodes { option value=(node.id) { (node.hostname()) } } }
@@ -133,6 +141,7 @@ fn remove_button(summary: &VolumeSummary) -> Markup {
     if !summary.services.is_empty() || !is_idle(summary) {
         return html! {};
     }
+
     let node_id = if summary.volume.is_some() { "" } else { &summary.node_id };
     let name = summary.volume.as_ref().map_or(summary.name.as_str(), Stored::id);
     let object = format!("volume {} on {}", summary.name, summary.hostname);

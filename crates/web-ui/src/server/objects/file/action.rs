@@ -13,14 +13,16 @@ use crate::view::format::pluralize;
 
 /// Renders the button that creates a file.
 pub fn create_button<K: Kind>(permissions: &Permissions) -> Markup {
-    let (verb, url) = (format!("Create {}", K::NOUN), format!("/{}/create", K::PLURAL));
+    let verb = format!("Create {}", K::NOUN);
+    let url = format!("/{}/create", K::PLURAL);
     let button = FormButton { verb: &verb, title: &verb, url, class: "primary" };
     button.render(&html! { (name_fields(permissions)) (data_fields::<K>("")) })
 }
 
 /// Renders the button that creates a version. `content` is the initial text of the form.
 pub fn update_button<K: Kind>(name: &str, content: &str, service_count: usize) -> Markup {
-    let (title, url) = (format!("Update {} {name}", K::NOUN), format!("/{}/update", K::PLURAL));
+    let title = format!("Update {} {name}", K::NOUN);
+    let url = format!("/{}/update", K::PLURAL);
     FormButton { verb: "Update", title: &title, url, class: "" }.render(&html! {
         p {
             "A new version will be created."
@@ -75,6 +77,7 @@ pub async fn update<K: Kind>(
 ) -> Result<String, HttpError> {
     let data = form.decode()?;
     let response = K::update(&context.client, form.name, data).await?;
+
     let object = format!("{} {}", K::NOUN, response.name);
     Ok(match response.services.len() {
         0 if !response.created => format!("The content of {object} is unchanged"),

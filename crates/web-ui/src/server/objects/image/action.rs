@@ -23,17 +23,22 @@ const ALL_UNUSED_FILTER: &str = r#"{"dangling":["false"]}"#;
 pub fn buttons(cluster: &ClusterState, node_id: &str) -> Markup {
     let nodes =
         field("Node", "", &html! { select name="node" { (node_options(cluster, node_id)) } });
-    let (title, url) = ("Pull an image", "/images/pull".to_owned());
+
+    let title = "Pull an image";
+    let url = "/images/pull".to_owned();
     let pull = FormButton { verb: "Pull image", title, url, class: "primary" }.render(&html! {
         (required_field("Image", "image", "For an image that requires a login, use swarmctl pull."))
         (nodes)
     });
-    let (title, url) = ("Prune images", "/images/prune".to_owned());
+
+    let title = "Prune images";
+    let url = "/images/prune".to_owned();
     let prune = FormButton { verb: "Prune", title, url, class: "danger" }.render(&html! {
         p { "Untagged images that no container or service uses will be deleted." }
         (nodes)
         (checkbox("Also delete unused images that have tags", "all"))
     });
+
     html! { (pull) (prune) }
 }
 
@@ -54,6 +59,7 @@ pub async fn pull(context: Context, Form(form): Form<ImageForm>) -> Result<Strin
     let image = form.image.trim();
     let image = if image.contains('@') { image.to_owned() } else { without_digest(image) };
     let image = image.as_str();
+
     let request = |engine: Engine| async move { engine.pull_image(image).await };
     let results = context.query_nodes(&form.node, PULL_TIMEOUT, request).await?;
     results.ensure_complete()?;
@@ -66,6 +72,7 @@ pub async fn prune(context: Context, Form(form): Form<ImageForm>) -> Result<Stri
     let request = |engine: Engine| async move { engine.prune_images(filters).await };
     let results = context.query_nodes(&form.node, ACTION_TIMEOUT, request).await?;
     results.ensure_complete()?;
+
     let sizes = results.responses.iter().map(|(_, report)| report.space_reclaimed);
     let reclaimed = format_size(sizes.fold(0, u64::saturating_add));
     Ok(format!("Reclaimed {reclaimed} on {}", pluralize(results.responses.len(), "node")))

@@ -1,0 +1,74 @@
+//! The fields of a submitted form, as used by the Compose editor and the follow form.
+
+use std::collections::BTreeMap;
+
+use swarm_api::duration::DurationError;
+use swarm_api::name::NameError;
+
+/// Maximum number of files in the editor.
+pub const MAX_FILES: usize = 256;
+
+/// Error returned for an invalid form. The page displays its message.
+#[derive(Debug, thiserror::Error)]
+pub enum FormError {
+    #[error("invalid stack name: {0}")]
+    StackName(NameError),
+    #[error("invalid file name {0:?}: each file needs a unique name")]
+    FileName(String),
+    #[error("expected at least one Compose file, and at most {MAX_FILES} files")]
+    FileCount,
+    /// Lines count from 1. The line itself is not included, because it can contain a secret.
+    #[error("variables, line {line}: expected NAME=VALUE")]
+    Variable { line: usize },
+    #[error("poll interval: {0}")]
+    Interval(DurationError),
+    #[error("unknown grant {0:?}")]
+    UnknownGrant(String),
+}
+
+/// Names and values in the order of the form. A name may be repeated.
+#[derive(Clone, Copy)]
+pub struct Fields<'a>(pub &'a [(String, String)]);
+
+impl<'a> Fields<'a> {
+    /// Returns all values of the field `name`.
+    pub fn all(self, name: &'static str) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Returns the first value of the field `name`, or an empty string.
+    pub fn first(self, name: &'static str) -> &'a str {
+        self.all(name).next().unwrap_or_default()
+    }
+
+    /// Like [`Self::first`], without the surrounding whitespace.
+    pub fn trimmed(self, name: &'static str) -> &'a str {
+        self.first(name).trim()
+    }
+
+    /// Returns the trimmed lines of a text area, except for the empty ones.
+    pub fn lines(self, name: &'static str) -> Vec<String> {
+        let lines = self.first(name).lines().map(str::trim);
+        lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
+    }
+}
+
+/// Parses lines of the form `NAME=VALUE`. Empty lines and comments are skipped.
+pub fn parse_variables(text: &str) -> Result<BTreeMap<String, String>, FormError> {
+    let mut variables = BTreeMap::new();
+
+    for (index, line) in text.lines().map(str::trim_start).enumerate() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+
+        match line.split_once('=') {
+            Some((name, value)) if !name.is_empty() && !name.contains(char::is_whitespace) => {
+                variables.insert(name.to_owned(), value.to_owned());
+            }
+            _ => return Err(FormError::Variable { line: index + 1 }),
+        }
+    }
+
+    Ok(variables)
+}
