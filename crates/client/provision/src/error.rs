@@ -94,8 +94,12 @@ impl PackageError {
 
 /// Formats the lines of `output` as the end of a one-line message.
 pub(crate) fn details(output: &str) -> String {
-    let lines = output.lines().map(|line| line.trim().trim_start_matches("error: "));
-    let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+    let lines: Vec<&str> = output
+        .lines()
+        .map(|line| line.trim().trim_start_matches("error: "))
+        .filter(|line| !line.is_empty())
+        .collect();
+
     if lines.is_empty() { String::new() } else { format!(": {}", lines.join("; ")) }
 }
 

@@ -51,44 +51,65 @@ pub struct Membership {
 impl Facts {
     /// Parses `KEY=VALUE` lines that were received at `now`. The last value of a key takes precedence.
     pub(crate) fn parse(text: &str, now: SystemTime) -> Result<Self> {
-        let values: BTreeMap<&str, &str> = text.lines().filter_map(|l| l.split_once('=')).collect();
-        let flag = |key: &str| values.contains_key(key);
-        let string = |key: &str| values.get(key).copied().unwrap_or_default().to_owned();
-        let number = |key: &'static str| {
-            string(key).parse::<u64>().map_err(|_| ProvisionError::InvalidFact(key))
-        };
-        let ports = |key: &str| -> BTreeSet<u16> {
-            string(key).split(' ').filter_map(|port| u16::from_str_radix(port, 16).ok()).collect()
-        };
-        let host_time =
-            i64::try_from(number("time")?).map_err(|_| ProvisionError::InvalidFact("time"))?;
+        let properties = Properties(text.lines().filter_map(|line| line.split_once('=')).collect());
+
+        let host_time = i64::try_from(properties.number("time")?)
+            .map_err(|_| ProvisionError::InvalidFact("time"))?;
         let local_time = swarm_api::time::timestamp(now).seconds;
-        let membership = Membership {
-            cluster_id: string("cluster_id"),
-            node_id: string("node_id"),
-            is_manager: string("is_manager") == "true",
+
+        let membership = match properties.text("node_id") {
+            "" => None,
+            node_id => Some(Membership {
+                cluster_id: properties.text("cluster_id").to_owned(),
+                node_id: node_id.to_owned(),
+                is_manager: properties.text("is_manager") == "true",
+            }),
         };
+
         Ok(Self {
-            kernel: string("kernel"),
-            architecture: string("architecture"),
-            hostname: string("hostname"),
-            uses_sudo: !string("sudo_user").is_empty(),
-            tcp_ports: ports("tcp_ports"),
-            udp_ports: ports("udp_ports"),
-            free_install_space: number("free_install_kib")?.saturating_mul(1024),
-            free_state_space: number("free_state_kib")?.saturating_mul(1024),
+            kernel: properties.text("kernel").to_owned(),
+            architecture: properties.text("architecture").to_owned(),
+            hostname: properties.text("hostname").to_owned(),
+            uses_sudo: !properties.text("sudo_user").is_empty(),
+            tcp_ports: properties.ports("tcp_ports"),
+            udp_ports: properties.ports("udp_ports"),
+            free_install_space: properties.number("free_install_kib")?.saturating_mul(1024),
+            free_state_space: properties.number("free_state_kib")?.saturating_mul(1024),
             clock_offset: host_time.saturating_sub(local_time),
-            has_cgroups: flag("cgroups"),
-            glibc: string("glibc"),
-            has_libseccomp: flag("libseccomp"),
-            has_systemd: flag("systemd"),
-            has_dpkg: flag("dpkg"),
-            has_rpm: flag("rpm"),
-            is_installed: flag("installed"),
-            is_running: flag("running"),
-            has_cluster_state: flag("cluster_state"),
-            membership: (!membership.node_id.is_empty()).then_some(membership),
+            has_cgroups: properties.contains("cgroups"),
+            glibc: properties.text("glibc").to_owned(),
+            has_libseccomp: properties.contains("libseccomp"),
+            has_systemd: properties.contains("systemd"),
+            has_dpkg: properties.contains("dpkg"),
+            has_rpm: properties.contains("rpm"),
+            is_installed: properties.contains("installed"),
+            is_running: properties.contains("running"),
+            has_cluster_state: properties.contains("cluster_state"),
+            membership,
         })
+    }
+}
+
+/// The unparsed values that the script printed, by key.
+struct Properties<'a>(BTreeMap<&'a str, &'a str>);
+
+impl Properties<'_> {
+    fn contains(&self, key: &str) -> bool {
+        self.0.contains_key(key)
+    }
+
+    /// Returns the value, which is empty if the key is missing.
+    fn text(&self, key: &str) -> &str {
+        self.0.get(key).copied().unwrap_or_default()
+    }
+
+    fn number(&self, key: &'static str) -> Result<u64> {
+        self.text(key).parse().map_err(|_| ProvisionError::InvalidFact(key))
+    }
+
+    /// Parses hexadecimal port numbers that are separated by spaces.
+    fn ports(&self, key: &str) -> BTreeSet<u16> {
+        self.text(key).split(' ').filter_map(|port| u16::from_str_radix(port, 16).ok()).collect()
     }
 }
 

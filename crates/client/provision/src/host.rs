@@ -110,18 +110,23 @@ impl Host {
     /// Waits until no other installation is running on the host, and returns its properties.
     pub async fn inspect(&mut self, report: impl Fn(Event<'_>)) -> Result<Facts> {
         const ACTION: &str = "inspect the host";
+
         report(Event::Inspecting);
         self.call(ACTION, &["check_tools"]).await?;
+
+        // The first attempt does not wait, so that a wait can be reported before it starts.
         if self.request(&["lock", "0"]).await?.marker == Marker::Failed {
             report(Event::WaitingForLock);
             self.call(ACTION, &["lock", LOCK_TIMEOUT]).await?;
         }
+
         self.facts().await
     }
 
     /// Returns the current properties of the host.
     pub async fn facts(&mut self) -> Result<Facts> {
-        Facts::parse(&self.call("inspect the host", &["facts"]).await?, SystemTime::now())
+        let output = self.call("inspect the host", &["facts"]).await?;
+        Facts::parse(&output, SystemTime::now())
     }
 
     /// Marks the start of the changes.
@@ -139,12 +144,11 @@ impl Host {
         ports: Ports,
         report: impl Fn(Event<'_>),
     ) -> Result<()> {
-        let package = match facts.is_installed {
-            true => None,
-            false => Some(packages.select(facts)?.open().await?),
-        };
-        let space = package.map_or(0, |package| package.required_space);
-        let problems = preflight::find_problems(facts, ports, space);
+        let package =
+            if facts.is_installed { None } else { Some(packages.select(facts)?.open().await?) };
+
+        let required_space = package.map_or(0, |package| package.required_space);
+        let problems = preflight::find_problems(facts, ports, required_space);
         if !problems.is_empty() {
             return Err(ProvisionError::Preflight(problems));
         }
@@ -182,6 +186,7 @@ impl Host {
             sent += length;
             report(Event::Uploading { package: name, sent, size });
         }
+
         self.check_response("upload the package", response).await.map(drop)
     }
 
@@ -224,7 +229,8 @@ impl Host {
 
     /// Returns whether the host has standalone containers.
     pub async fn has_containers(&mut self) -> Result<bool> {
-        Ok(!self.call("list the containers", &["list_containers"]).await?.is_empty())
+        let containers = self.call("list the containers", &["list_containers"]).await?;
+        Ok(!containers.is_empty())
     }
 
     /// Removes the containers, leaves the cluster and removes swarmd. This cannot be reverted.
@@ -235,9 +241,11 @@ impl Host {
             self.call("remove the containers", &["remove_containers"]).await?;
             self.call("remove the local networks", &["remove_local_networks"]).await?;
         }
+
         if facts.membership.is_some() {
             self.call("leave the cluster", &["ctl", "leave", "--force"]).await?;
         }
+
         if !facts.is_installed {
             return Ok(None);
         }
@@ -260,8 +268,12 @@ impl Host {
 
     /// Reverts the changes and closes the connection.
     pub async fn revert(mut self) -> RevertOutcome {
-        match self.session.close().await {
-            _ if !self.has_changes => RevertOutcome::Unchanged,
+        let last_response = self.session.close().await;
+        if !self.has_changes {
+            return RevertOutcome::Unchanged;
+        }
+
+        match last_response {
             Some(Response { marker: Marker::Reverted, .. }) => RevertOutcome::Reverted,
             Some(Response { marker: Marker::Failed, text }) => RevertOutcome::Failed(text),
             _ => RevertOutcome::Unconfirmed,

@@ -33,10 +33,15 @@ async fn check_root(session: &mut Session, response: &Response) -> Result<()> {
     match response.marker {
         Marker::Ok => Ok(()),
         Marker::Password => Err(ProvisionError::PasswordRejected),
-        _ if session.has_ssh_failed().await => {
-            Err(ProvisionError::Connect { output: session.with_diagnostics(&response.text) })
+        _ => {
+            let has_ssh_failed = session.has_ssh_failed().await;
+            let output = session.with_diagnostics(&response.text);
+            if has_ssh_failed {
+                Err(ProvisionError::Connect { output })
+            } else {
+                Err(ProvisionError::NotRoot { output })
+            }
         }
-        _ => Err(ProvisionError::NotRoot { output: session.with_diagnostics(&response.text) }),
     }
 }
 

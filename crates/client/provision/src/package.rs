@@ -41,13 +41,15 @@ impl Packages {
     /// Lists the packages at `path`, which is a package or a release directory.
     pub fn find(path: &Path) -> Result<Self, PackageError> {
         let metadata = path.metadata().map_err(PackageError::read(path))?;
-        let candidates = match metadata.is_dir() {
-            true => list_directory(path)?,
-            false => Package::from_path(path.to_owned()).into_iter().collect(),
+        let candidates = if metadata.is_dir() {
+            list_directory(path)?
+        } else {
+            Package::from_path(path.to_owned()).into_iter().collect()
         };
         if candidates.is_empty() {
             return Err(PackageError::NotFound);
         }
+
         Ok(Self { candidates, origin: path.display().to_string() })
     }
 
@@ -55,13 +57,18 @@ impl Packages {
     /// none, which suffices for hosts that already have swarmd.
     pub fn from_installation(dir: &Path) -> Self {
         let mut candidates = list_directory(dir).unwrap_or_default();
+
         if dir.join("swarmd").is_file() {
             let architecture = Some(std::env::consts::ARCH);
             candidates.retain(|package| package.architecture != architecture);
-            let source = Source::Installation(dir.to_owned());
-            let file = OnceCell::new();
-            candidates.push(Package { source, format: Format::Tar, architecture, file });
+            candidates.push(Package {
+                source: Source::Installation(dir.to_owned()),
+                format: Format::Tar,
+                architecture,
+                file: OnceCell::new(),
+            });
         }
+
         Self { candidates, origin: dir.display().to_string() }
     }
 
@@ -72,24 +79,34 @@ impl Packages {
         if !ARCHITECTURES.iter().any(|[name, _]| *name == architecture) {
             return Err(PackageError::UnsupportedArchitecture(architecture.to_owned()));
         }
-        let fits = |p: &&Package| p.architecture.is_none_or(|name| name == architecture);
-        let matching: Vec<&Package> = self.candidates.iter().filter(fits).collect();
+
+        let matching: Vec<&Package> = self
+            .candidates
+            .iter()
+            .filter(|package| package.architecture.is_none_or(|name| name == architecture))
+            .collect();
         if matching.is_empty() {
             return Err(PackageError::WrongArchitecture {
                 architecture: architecture.to_owned(),
                 origin,
             });
         }
-        let formats =
-            [(Format::Deb, facts.has_dpkg), (Format::Rpm, facts.has_rpm), (Format::Tar, true)];
-        for (format, _) in formats.into_iter().filter(|(_, is_supported)| *is_supported) {
-            let mut packages = matching.iter().copied().filter(|p| p.format == format);
-            match (packages.next(), packages.next()) {
-                (None, _) => {}
-                (Some(package), None) => return Ok(package),
-                _ => return Err(PackageError::Ambiguous { origin }),
+
+        for (format, is_supported) in
+            [(Format::Deb, facts.has_dpkg), (Format::Rpm, facts.has_rpm), (Format::Tar, true)]
+        {
+            if !is_supported {
+                continue;
             }
+
+            let mut packages = matching.iter().copied().filter(|package| package.format == format);
+            let Some(package) = packages.next() else { continue };
+            if packages.next().is_some() {
+                return Err(PackageError::Ambiguous { origin });
+            }
+            return Ok(package);
         }
+
         Err(PackageError::WrongFormat { origin })
     }
 }
@@ -98,27 +115,43 @@ impl Package {
     fn from_path(path: PathBuf) -> Option<Self> {
         let name = path.file_name()?.to_str()?;
         let format = Format::from_name(name)?;
-        let names = ARCHITECTURES.iter().find(|names| names.iter().any(|n| name.contains(n)));
-        let architecture = names.map(|[name, _]| *name);
+        let architecture = ARCHITECTURES
+            .iter()
+            .find(|[kernel, debian]| name.contains(kernel) || name.contains(debian))
+            .map(|[kernel, _]| *kernel);
+
         Some(Self { source: Source::File(path), format, architecture, file: OnceCell::new() })
     }
 
     /// Returns the file with its checksum. The work is done once for all hosts.
     pub async fn open(&self) -> Result<&PackageFile, PackageError> {
-        let (source, format) = (self.source.clone(), self.format);
-        let read = move || match source {
+        self.file.get_or_try_init(|| self.read()).await
+    }
+
+    async fn read(&self) -> Result<PackageFile, PackageError> {
+        let source = self.source.clone();
+        let format = self.format;
+
+        tokio::task::spawn_blocking(move || match source {
             Source::File(path) => PackageFile::read(path, format),
             Source::Installation(dir) => PackageFile::from_archive(installation::archive(&dir)?),
-        };
-        self.file.get_or_try_init(|| async { tokio::task::spawn_blocking(read).await? }).await
+        })
+        .await?
     }
 }
 
 fn list_directory(dir: &Path) -> Result<Vec<Package>, PackageError> {
     let entries = dir.read_dir().map_err(PackageError::read(dir))?;
-    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let packages = names.filter(|name| is_package_name(name));
-    Ok(packages.filter_map(|name| Package::from_path(dir.join(name))).collect())
+
+    let mut packages = Vec::new();
+    for entry in entries.flatten() {
+        if let Some(name) = entry.file_name().to_str()
+            && is_package_name(name)
+        {
+            packages.extend(Package::from_path(dir.join(name)));
+        }
+    }
+    Ok(packages)
 }
 
 /// Returns whether `name` is a product name followed by a version, and not an archive of debug symbols.

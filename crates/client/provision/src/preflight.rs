@@ -27,15 +27,18 @@ pub struct Ports {
 pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<String> {
     let mut problems = check_system(facts);
     problems.extend(check_ports(facts, ports));
+
     for (dir, free, required) in [
         ("/usr/local", facts.free_install_space, install_space),
         ("/var/lib", facts.free_state_space, MIN_STATE_SPACE),
     ] {
         if free < required {
-            let (free, required) = (format_binary(free), format_binary(required));
+            let free = format_binary(free);
+            let required = format_binary(required);
             problems.push(format!("{dir} has {free} of free space, but {required} is required"));
         }
     }
+
     if facts.has_cluster_state && facts.membership.is_none() {
         problems.push(
             "/var/lib/swarmd contains the state of a cluster member: start swarmd to resume that \
@@ -43,18 +46,23 @@ pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<Str
                 .into(),
         );
     }
+
     problems
 }
 
 fn check_system(facts: &Facts) -> Vec<String> {
     let mut problems = Vec::new();
+
     if parse_version(&facts.kernel).is_none_or(|version| version < MIN_KERNEL) {
-        let ((major, minor), kernel) = (MIN_KERNEL, &facts.kernel);
+        let (major, minor) = MIN_KERNEL;
+        let kernel = &facts.kernel;
         problems.push(format!("the kernel is {kernel}, but {major}.{minor} or later is required"));
     }
+
     if !facts.has_cgroups {
         problems.push("no cgroup hierarchy is mounted at /sys/fs/cgroup".into());
     }
+
     if !facts.is_installed && parse_version(&facts.glibc).is_none_or(|found| found < MIN_GLIBC) {
         let (major, minor) = MIN_GLIBC;
         let found = if facts.glibc.is_empty() { "another C library" } else { &facts.glibc };
@@ -62,6 +70,7 @@ fn check_system(facts: &Facts) -> Vec<String> {
     } else if !facts.is_installed && !facts.has_libseccomp {
         problems.push("libseccomp is missing: install libseccomp2 or libseccomp".into());
     }
+
     let offset = facts.clock_offset.unsigned_abs();
     if offset > MAX_CLOCK_OFFSET {
         let direction = if facts.clock_offset > 0 { "ahead of" } else { "behind" };
@@ -70,24 +79,37 @@ fn check_system(facts: &Facts) -> Vec<String> {
              {MAX_CLOCK_OFFSET} s is allowed: synchronize both with NTP"
         ));
     }
+
     if let Err(error) = swarm_api::name::validate_node_hostname(&facts.hostname) {
         problems.push(error.to_string());
     }
+
     problems
 }
 
 fn check_ports(facts: &Facts, ports: Ports) -> Vec<String> {
-    let tcp = facts.tcp_ports.get(&ports.management).map(|port| ("TCP", port));
+    let mut problems = Vec::new();
+    if facts.tcp_ports.contains(&ports.management) {
+        problems.push(format!("TCP port {} is already in use", ports.management));
+    }
+
     // A running daemon can hold the UDP ports itself.
-    let udp = facts.udp_ports.range(ports.data_path..=ports.data_path.saturating_add(1));
-    let udp = udp.filter(|_| !facts.is_running).map(|port| ("UDP", port));
-    let in_use = tcp.into_iter().chain(udp);
-    in_use.map(|(protocol, port)| format!("{protocol} port {port} is already in use")).collect()
+    if !facts.is_running {
+        let encrypted_port = ports.data_path.saturating_add(1);
+        for port in facts.udp_ports.range(ports.data_path..=encrypted_port) {
+            problems.push(format!("UDP port {port} is already in use"));
+        }
+    }
+
+    problems
 }
 
+/// Returns the major and minor version at the start of a release such as `6.1.0-18-amd64`.
 fn parse_version(release: &str) -> Option<(u32, u32)> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit());
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    let major = numbers.next()?.parse().ok()?;
+    let minor = numbers.next()?.parse().ok()?;
+    Some((major, minor))
 }
 
 #[cfg(test)]

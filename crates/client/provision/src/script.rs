@@ -22,6 +22,7 @@ pub fn command_line(words: &[&str]) -> Result<String> {
     if has_control {
         return Err(ProvisionError::InvalidArgument);
     }
+
     shlex::try_join(words.iter().copied()).map_err(|_| ProvisionError::InvalidArgument)
 }
 

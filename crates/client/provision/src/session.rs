@@ -72,6 +72,7 @@ impl Session {
         let mut command = destination.command(&SSH_OPTIONS, "sh");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(diagnostics.try_clone()?);
         let mut ssh = command.kill_on_drop(true).spawn()?;
+
         let output =
             ssh.stdout.take().ok_or_else(|| io::Error::other("its output is not a pipe"))?;
         Ok(Self { input: ssh.stdin.take(), output: BufReader::new(output), ssh, diagnostics })
@@ -86,6 +87,7 @@ impl Session {
             }
             self.receive().await
         };
+
         let result = timeout(RESPONSE_TIMEOUT, exchange).await;
         result.map_err(|_| ProvisionError::Timeout(RESPONSE_TIMEOUT))
     }
@@ -93,6 +95,7 @@ impl Session {
     /// Closes the input of the shell and returns its last response.
     pub async fn close(&mut self) -> Option<Response> {
         self.input = None;
+
         let mut last = None;
         let drain = async {
             loop {
@@ -102,6 +105,7 @@ impl Session {
                 }
             }
         };
+
         timeout(RESPONSE_TIMEOUT, drain).await.ok()?;
         last
     }
@@ -114,15 +118,20 @@ impl Session {
             if limited.read_until(b'\n', &mut bytes).await.unwrap_or(0) == 0 {
                 break Marker::Closed;
             }
+
             let line = String::from_utf8_lossy(&bytes).trim().to_owned();
             if let Some(marker) = parse_marker(&line) {
                 break marker;
             }
+
             if lines.len() == MAX_LINES {
                 lines.pop_front();
             }
-            lines.extend((!line.is_empty()).then_some(line));
+            if !line.is_empty() {
+                lines.push_back(line);
+            }
         };
+
         Response { marker, text: Vec::from(lines).join("\n") }
     }
 
@@ -137,22 +146,28 @@ impl Session {
     /// Returns `output`, followed by the last diagnostics of `ssh`.
     pub fn with_diagnostics(&mut self, output: &str) -> String {
         let length = self.diagnostics.metadata().map_or(0, |metadata| metadata.len());
-        let mut bytes = Vec::new();
         let start = SeekFrom::Start(length.saturating_sub(DIAGNOSTICS_LENGTH));
-        let _ = self.diagnostics.seek(start).and_then(|_| self.diagnostics.read_to_end(&mut bytes));
+
+        // The caller is reporting another error, which a failure to read must not replace.
+        let mut bytes = Vec::new();
+        if self.diagnostics.seek(start).is_ok() {
+            let _ = self.diagnostics.read_to_end(&mut bytes);
+        }
+
         format!("{output}\n{}", String::from_utf8_lossy(&bytes))
     }
 }
 
 fn parse_marker(line: &str) -> Option<Marker> {
-    Some(match line.rsplit_once(MARKER_PREFIX)?.1 {
-        "ok" => Marker::Ok,
-        "failed" => Marker::Failed,
-        "password" => Marker::Password,
-        "more" => Marker::More,
-        "reverted" => Marker::Reverted,
-        _ => return None,
-    })
+    let (_, name) = line.rsplit_once(MARKER_PREFIX)?;
+    match name {
+        "ok" => Some(Marker::Ok),
+        "failed" => Some(Marker::Failed),
+        "password" => Some(Marker::Password),
+        "more" => Some(Marker::More),
+        "reverted" => Some(Marker::Reverted),
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -23,31 +23,40 @@ impl Cipher {
 
     /// Returns `None` if `text` is malformed, or was not encrypted with this key and `context`.
     pub fn decrypt(&self, text: &str, context: &str) -> Option<Value> {
-        let (data, rest) = text.strip_prefix(PREFIX)?.strip_suffix(']')?.split_once(",iv:")?;
+        let fields = text.strip_prefix(PREFIX)?.strip_suffix(']')?;
+        let (data, rest) = fields.split_once(",iv:")?;
         let (nonce, rest) = rest.split_once(",tag:")?;
         let (tag, type_name) = rest.split_once(",type:")?;
+
         let nonce: [u8; 32] = STANDARD.decode(nonce).ok()?.try_into().ok()?;
+        // The cipher expects the tag at the end of the ciphertext.
         let mut sealed = STANDARD.decode(data).ok()?;
         STANDARD.decode_vec(tag, &mut sealed).ok()?;
+
         let payload = Payload { msg: &sealed, aad: context.as_bytes() };
-        with_type(self.0.decrypt(&nonce.into(), payload).ok()?, type_name)
+        let plaintext = self.0.decrypt(&nonce.into(), payload).ok()?;
+        with_type(plaintext, type_name)
     }
 }
 
-/// The type is not authenticated, so the plaintext must be valid for it.
+/// The type is not authenticated, so this returns `None` if the plaintext is not valid for it.
 fn with_type(plaintext: Vec<u8>, type_name: &str) -> Option<Value> {
     if matches!(type_name, "str" | "bytes") {
         return Some(Value::Text(plaintext));
     }
+
     let text = String::from_utf8(plaintext).ok()?;
-    let is_timestamp = || text.bytes().all(|b| b.is_ascii_digit() || b"+-.:TZ".contains(&b));
     match (type_name, text.as_str()) {
         ("comment", _) => Some(Value::Comment(text)),
         ("bool", "True" | "true") => Some(Value::Bool(true)),
         ("bool", "False" | "false") => Some(Value::Bool(false)),
         ("float", "+Inf" | "-Inf" | "NaN") => Some(Value::Literal(text)),
         ("int" | "float", _) => canonical_number(&text).map(Value::Literal),
-        ("time", _) if is_timestamp() => Some(Value::Literal(text)),
+        ("time", _) if is_timestamp(&text) => Some(Value::Literal(text)),
         _ => None,
     }
+}
+
+fn is_timestamp(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.:TZ".contains(&byte))
 }

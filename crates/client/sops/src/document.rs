@@ -65,10 +65,12 @@ pub struct Leaf {
 }
 
 impl Leaf {
+    /// Returns the keys of the path, without the list indexes.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.path.iter().filter_map(Segment::key)
     }
 
+    /// Returns whether the path consists of exactly these keys.
     pub fn has_path(&self, keys: &[&str]) -> bool {
         self.path.iter().map(Segment::key).eq(keys.iter().copied().map(Some))
     }
@@ -100,15 +102,18 @@ pub struct Document {
 }
 
 impl Document {
+    /// Adds a leaf to the values or to the metadata. Fails if the paths exceed their size limit.
     pub fn push(&mut self, leaf: Leaf) -> Result<(), Error> {
         self.path_bytes += size_of_val(leaf.path.as_slice());
         self.path_bytes += leaf.keys().map(str::len).sum::<usize>();
         if self.path_bytes > MAX_PATH_BYTES {
             return Err(syntax(leaf.line, "the document is too large"));
         }
-        match is_metadata(&leaf.path) {
-            true => self.metadata.push(leaf),
-            false => self.leaves.push(leaf),
+
+        if is_metadata(&leaf.path) {
+            self.metadata.push(leaf);
+        } else {
+            self.leaves.push(leaf);
         }
         Ok(())
     }

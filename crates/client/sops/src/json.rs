@@ -9,12 +9,14 @@ pub fn parse(text: &str) -> Result<Document, Error> {
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(syntax(error.line(), error.to_string()));
     }
+
     let mut scanner =
         Scanner { text, offset: 0, line: 1, path: Vec::new(), document: Document::default() };
     scanner.value()?;
     Ok(scanner.document)
 }
 
+/// Finds the positions of the values in a text that is known to be valid JSON.
 struct Scanner<'a> {
     text: &'a str,
     offset: usize,
@@ -36,29 +38,42 @@ impl Scanner<'_> {
         }
     }
 
+    /// Reads a value, and adds its leaves to the document.
     fn value(&mut self) -> Result<(), Error> {
         let first = self.peek();
-        let (start, line) = (self.offset, self.line);
+        let start = self.offset;
+        let line = self.line;
+
         let value = match first {
-            Some(open @ (b'{' | b'[')) => match self.entries(open == b'{')? {
-                0 => Value::Empty,
-                _ => return Ok(()),
-            },
-            Some(b'"') => Value::Text(self.string()?.into_bytes()),
-            _ => {
-                let rest = &self.text[start..];
-                self.offset += rest.find([',', '}', ']']).unwrap_or(rest.len());
-                self.offset = start + self.text[start..self.offset].trim_end().len();
-                Value::from_plain(&self.text[start..self.offset])
+            Some(open @ (b'{' | b'[')) => {
+                // A collection is a leaf only if it is empty.
+                if self.entries(open == b'{')? > 0 {
+                    return Ok(());
+                }
+                Value::Empty
             }
+            Some(b'"') => Value::Text(self.string()?.into_bytes()),
+            _ => self.unquoted(),
         };
-        let (path, range) = (self.path.clone(), start..self.offset);
-        self.document.push(Leaf { path, value, range, line, block_indent: None })
+
+        let range = start..self.offset;
+        self.document.push(Leaf { path: self.path.clone(), value, range, line, block_indent: None })
+    }
+
+    /// Reads a number, a boolean or null.
+    fn unquoted(&mut self) -> Value {
+        let rest = &self.text[self.offset..];
+        let end = rest.find([',', '}', ']']).unwrap_or(rest.len());
+        let token = rest[..end].trim_end();
+
+        self.offset += token.len();
+        Value::from_plain(token)
     }
 
     /// Reads an object or array, and returns the number of its entries.
     fn entries(&mut self, is_object: bool) -> Result<usize, Error> {
         self.offset += 1;
+
         let mut count = 0;
         loop {
             let start = self.offset;
@@ -66,15 +81,20 @@ impl Scanner<'_> {
                 self.offset += 1;
                 return Ok(count);
             }
+
             let segment =
                 if is_object { Segment::Key(self.string()?) } else { Segment::Index(count) };
             self.path.push(segment);
             self.value()?;
             if self.path.len() == 1 && is_metadata(&self.path) {
-                // The range includes the comma before the entry, or the one after it if the entry is the first.
-                let rest = &self.text[self.offset..];
-                let next = rest.trim_start().strip_prefix(',').filter(|_| count == 0);
-                let end = self.text.len() - next.unwrap_or(rest).len();
+                // The range includes one comma, so that the object is valid without it. The first
+                // entry has none before it, and takes the one that follows.
+                let mut end = self.offset;
+                if count == 0
+                    && let Some(rest) = self.text[end..].trim_start().strip_prefix(',')
+                {
+                    end = self.text.len() - rest.len();
+                }
                 self.document.metadata_ranges.push(start..end);
             }
             self.path.pop();
@@ -86,6 +106,7 @@ impl Scanner<'_> {
         let deserializer = serde_json::Deserializer::from_str(&self.text[self.offset..]);
         let mut stream = deserializer.into_iter::<String>();
         let string = stream.next().and_then(Result::ok);
+
         self.offset += stream.byte_offset();
         string.ok_or_else(|| syntax(self.line, "expected a string"))
     }
@@ -93,8 +114,10 @@ impl Scanner<'_> {
 
 /// Returns a JSON string with the additional escapes of Go's encoder.
 pub fn quote(text: &str) -> String {
-    let quoted = serde_json::Value::from(text).to_string();
-    ['<', '>', '&', '\u{2028}', '\u{2029}']
-        .into_iter()
-        .fold(quoted, |text, c| text.replace(c, &format!("\\u{:04x}", u32::from(c))))
+    let mut quoted = serde_json::Value::from(text).to_string();
+    for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
+        let escape = format!("\\u{:04x}", u32::from(character));
+        quoted = quoted.replace(character, &escape);
+    }
+    quoted
 }

@@ -46,17 +46,24 @@ pub fn decrypt(text: &str, keys: &[Key], options: Options<'_>) -> Result<Vec<u8>
         Format::Dotenv => lines::parse_dotenv(text),
         Format::Ini => lines::parse_ini(text),
     }?;
+
     let metadata = Metadata::new(&document);
     let cipher = metadata.cipher(keys)?;
     let values = verify::decrypt_values(&document, &metadata, &cipher)?;
+
     if !options.extract.is_empty() {
         return extract::value(&document, &values, options.extract);
     }
+
+    // SOPS stores a binary file as a JSON object whose only key is `data`.
     let may_be_binary = format == Format::Json && !options.file_name.ends_with(".json");
-    match (document.leaves.as_slice(), values.as_slice()) {
-        ([leaf], [plain]) if may_be_binary && leaf.has_path(&["data"]) => {
-            Ok(plain.value.to_bytes())
-        }
-        _ => output::render(format, text, &document, &values, &cipher).map(String::into_bytes),
+    if may_be_binary
+        && let [leaf] = document.leaves.as_slice()
+        && let [plain] = values.as_slice()
+        && leaf.has_path(&["data"])
+    {
+        return Ok(plain.value.to_bytes());
     }
+
+    output::render(format, text, &document, &values, &cipher).map(String::into_bytes)
 }

@@ -34,19 +34,27 @@ impl Line<'_> {
 }
 
 fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
-    text.split_inclusive('\n').zip(1..).scan(0, |offset: &mut usize, (line, number)| {
-        let range = *offset..*offset + line.len();
-        *offset = range.end;
-        Some(Line { number, range, text: line.trim_end_matches(['\r', '\n']) })
+    let mut offset = 0;
+    text.split_inclusive('\n').zip(1..).map(move |(line, number)| {
+        let range = offset..offset + line.len();
+        offset = range.end;
+        Line { number, range, text: line.trim_end_matches(['\r', '\n']) }
     })
 }
 
 pub fn parse_dotenv(text: &str) -> Result<Document, Error> {
     let mut document = Document::default();
-    for line in lines(text).filter(|line| !line.text.is_empty() && !line.text.starts_with('#')) {
-        let invalid = || syntax(line.number, "expected NAME=VALUE");
-        let (key, raw) = line.text.split_once('=').ok_or_else(invalid)?;
+
+    for line in lines(text) {
+        if line.text.is_empty() || line.text.starts_with('#') {
+            continue;
+        }
+
+        let Some((key, raw)) = line.text.split_once('=') else {
+            return Err(syntax(line.number, "expected NAME=VALUE"));
+        };
         let value = raw.replace("\\n", "\n");
+
         let leaf = match key.strip_prefix("sops_") {
             Some(field) => {
                 document.metadata_ranges.push(line.range.clone());
@@ -58,30 +66,42 @@ pub fn parse_dotenv(text: &str) -> Result<Document, Error> {
         };
         document.push(leaf)?;
     }
+
     Ok(document)
 }
 
 pub fn parse_ini(text: &str) -> Result<Document, Error> {
     let mut document = Document::default();
-    let (mut section, mut content_end) = (DEFAULT_SECTION, 0);
-    for line in ini_lines(text).filter(|line| !line.text.trim().is_empty()) {
+    let mut section = DEFAULT_SECTION;
+    // End of the previous line that is not blank.
+    let mut content_end = 0;
+
+    for line in ini_lines(text) {
         let content = line.text.trim();
+        if content.is_empty() {
+            continue;
+        }
+
         if let Some(name) = content.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             section = name;
         } else if !content.starts_with([';', '#']) {
-            let invalid = || syntax(line.number, "expected KEY = VALUE");
-            let (key, raw) = split_ini_entry(line.text.trim_start()).ok_or_else(invalid)?;
+            let Some((key, raw)) = split_ini_entry(line.text.trim_start()) else {
+                return Err(syntax(line.number, "expected KEY = VALUE"));
+            };
             let value = match section {
                 METADATA_KEY => unquote_ini(raw).replace("\\n", "\n"),
                 _ => unquote_ini(raw).to_owned(),
             };
             document.push(line.leaf(&[section, key], raw.len(), &value))?;
         }
+
+        // The blank lines before a line of the metadata are removed with it.
         if section == METADATA_KEY {
             document.metadata_ranges.push(content_end..line.range.end);
         }
         content_end = line.range.end;
     }
+
     Ok(document)
 }
 
@@ -90,9 +110,7 @@ fn ini_lines(text: &str) -> impl Iterator<Item = Line<'_>> {
     let mut lines = lines(text);
     std::iter::from_fn(move || {
         let mut line = lines.next()?;
-        let entry = split_ini_entry(line.text).filter(|_| !line.text.starts_with([';', '#']));
-        let quoted = entry.and_then(|(_, raw)| raw.strip_prefix(TRIPLE_QUOTE));
-        if quoted.is_some_and(|rest| !rest.contains(TRIPLE_QUOTE))
+        if starts_multiline_value(line.text)
             && let Some(last) = lines.find(|next| next.text.contains(TRIPLE_QUOTE))
         {
             line.text = &text[line.range.start..last.range.start + last.text.len()];
@@ -102,19 +120,34 @@ fn ini_lines(text: &str) -> impl Iterator<Item = Line<'_>> {
     })
 }
 
+/// Returns whether the value in `line` opens a triple quote without closing it.
+fn starts_multiline_value(line: &str) -> bool {
+    if line.starts_with([';', '#']) {
+        return false;
+    }
+
+    let Some((_, raw)) = split_ini_entry(line) else { return false };
+    raw.strip_prefix(TRIPLE_QUOTE).is_some_and(|rest| !rest.contains(TRIPLE_QUOTE))
+}
+
 /// Returns the unquoted key and the raw value.
 fn split_ini_entry(line: &str) -> Option<(&str, &str)> {
     let (key, rest) = match line.strip_prefix('`') {
         Some(quoted) => quoted.split_once('`')?,
         None => line.split_at(line.find('=')?),
     };
-    Some((key.trim_end(), rest.trim_start().strip_prefix('=')?.trim_start()))
+    let raw = rest.trim_start().strip_prefix('=')?.trim_start();
+    Some((key.trim_end(), raw))
 }
 
 fn unquote_ini(raw: &str) -> &str {
     let raw = raw.trim_end();
-    let unquote = |quote: &str| raw.strip_prefix(quote)?.strip_suffix(quote);
-    [TRIPLE_QUOTE, "`", "\""].into_iter().find_map(unquote).unwrap_or(raw)
+    for quote in [TRIPLE_QUOTE, "`", "\""] {
+        if let Some(content) = raw.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)) {
+            return content;
+        }
+    }
+    raw
 }
 
 /// Quotes an INI value as SOPS does.

@@ -33,23 +33,21 @@ impl Rule {
 impl<'a> Metadata<'a> {
     /// Each document of a YAML stream has a copy of the metadata, of which the first applies.
     pub fn new(document: &'a Document) -> Self {
-        let flatten = |(index, segment): (usize, &Segment)| match segment {
-            Segment::Key(key) if index == 0 => key.clone(),
-            Segment::Key(key) => format!("__map_{key}"),
-            Segment::Index(number) => format!("__list_{number}"),
-        };
         let mut fields = BTreeMap::new();
         for leaf in &document.metadata {
-            let name: String = leaf.path.iter().skip(1).enumerate().map(flatten).collect();
-            fields.entry(name).or_insert(leaf);
+            fields.entry(field_name(&leaf.path)).or_insert(leaf);
         }
         Self(fields)
     }
 
     /// Returns the text and line of a required field.
     pub fn require(&self, name: &'static str) -> Result<(&'a str, usize), Error> {
-        let field = self.0.get(name).copied().and_then(|leaf| Some((leaf.text()?, leaf.line)));
-        field.ok_or_else(|| ErrorKind::MissingField(name).at(self.first_line()))
+        if let Some(&leaf) = self.0.get(name)
+            && let Some(text) = leaf.text()
+        {
+            return Ok((text, leaf.line));
+        }
+        Err(ErrorKind::MissingField(name).at(self.first_line()))
     }
 
     fn text(&self, name: &str) -> Option<&'a str> {
@@ -69,16 +67,18 @@ impl<'a> Metadata<'a> {
     /// Returns the rule for keys. `None` if the file selects values by their comments, or has an expression that only Go
     /// accepts. The rule is not authenticated, so it only improves errors and identifies plaintext that looks encrypted.
     pub fn rule(&self) -> Option<Rule> {
-        let suffix = |name: &str| self.text(name).map(|suffix| regex::escape(suffix) + "$");
-        let expression = |name: &str| self.text(name).map(str::to_owned);
-        let rules = [
-            (expression("encrypted_regex"), true),
-            (expression("unencrypted_regex"), false),
-            (suffix("encrypted_suffix"), true),
-            (suffix("unencrypted_suffix"), false),
-        ];
-        let (pattern, encrypts) =
-            rules.into_iter().find_map(|(pattern, encrypts)| Some((pattern?, encrypts)))?;
+        let (pattern, encrypts) = if let Some(regex) = self.text("encrypted_regex") {
+            (regex.to_owned(), true)
+        } else if let Some(regex) = self.text("unencrypted_regex") {
+            (regex.to_owned(), false)
+        } else if let Some(suffix) = self.text("encrypted_suffix") {
+            (regex::escape(suffix) + "$", true)
+        } else if let Some(suffix) = self.text("unencrypted_suffix") {
+            (regex::escape(suffix) + "$", false)
+        } else {
+            return None;
+        };
+
         let pattern = RegexBuilder::new(&pattern).size_limit(MAX_REGEX_BYTES).build().ok()?;
         Some(Rule { pattern, encrypts })
     }
@@ -86,25 +86,63 @@ impl<'a> Metadata<'a> {
     /// Decrypts the data key with the first of `keys` that is a recipient.
     pub fn cipher(&self, keys: &[Key]) -> Result<Cipher, Error> {
         self.require("mac")?;
-        if let Some((_, leaf)) = self.0.iter().find(|(n, _)| n.starts_with("key_groups__list_1")) {
+
+        let second_group = self.0.iter().find(|(name, _)| name.starts_with("key_groups__list_1"));
+        if let Some((_, leaf)) = second_group {
             return Err(ErrorKind::KeyGroups.at(leaf.line));
         }
-        let mut recipients = Vec::new();
-        for (name, leaf) in self.0.iter().filter(|(name, _)| name.contains("age__list_")) {
+
+        let mut other_recipients = Vec::new();
+        for (name, &leaf) in self.0.iter().filter(|(name, _)| name.contains("age__list_")) {
             let Some(entry) = name.strip_suffix("__map_recipient") else { continue };
-            let recipient = leaf.text().unwrap_or_default().trim();
-            if let Some(key) = keys.iter().find(|key| key.recipient() == recipient) {
-                let field = format!("{entry}__map_enc");
-                let data_key = self.text(&field).and_then(|armored| key.decrypt(armored));
-                let line = self.0.get(&field).unwrap_or(leaf).line;
-                let cipher = data_key.and_then(|data_key| Cipher::new(&data_key));
-                return cipher.ok_or(ErrorKind::Modified.at(line));
-            }
-            recipients.push((format!("{recipient:.80}"), leaf.line));
+            let Some(key) = keys.iter().find(|key| key.recipient() == recipient(leaf)) else {
+                other_recipients.push(leaf);
+                continue;
+            };
+
+            let field = format!("{entry}__map_enc");
+            let line = self.0.get(&field).map_or(leaf.line, |encrypted_key| encrypted_key.line);
+            return self.decrypt_data_key(&field, key).ok_or(ErrorKind::Modified.at(line));
         }
-        let line = recipients.first().map_or_else(|| self.first_line(), |(_, line)| *line);
-        let listed = recipients.into_iter().take(MAX_LISTED_RECIPIENTS).map(|(name, _)| name);
-        let listed = listed.reduce(|list, name| format!("{list}, {name}"));
-        Err(ErrorKind::WrongKey(listed.unwrap_or_else(|| "none".into())).at(line))
+
+        Err(self.wrong_key_error(&other_recipients))
     }
+
+    fn decrypt_data_key(&self, field: &str, key: &Key) -> Option<Cipher> {
+        let data_key = key.decrypt(self.text(field)?)?;
+        Cipher::new(&data_key)
+    }
+
+    /// Returns the error for a file with these `recipients`, none of which has a key.
+    fn wrong_key_error(&self, recipients: &[&Leaf]) -> Error {
+        let Some(first) = recipients.first() else {
+            return ErrorKind::WrongKey("none".into()).at(self.first_line());
+        };
+
+        // The file is untrusted, so both the number and the length of the names are limited.
+        let names: Vec<String> = recipients
+            .iter()
+            .take(MAX_LISTED_RECIPIENTS)
+            .map(|leaf| format!("{:.80}", recipient(leaf)))
+            .collect();
+        ErrorKind::WrongKey(names.join(", ")).at(first.line)
+    }
+}
+
+/// Flattens a path such as `sops.age[0].enc` to `age__list_0__map_enc`.
+fn field_name(path: &[Segment]) -> String {
+    path.iter()
+        .skip(1)
+        .enumerate()
+        .map(|(depth, segment)| match segment {
+            Segment::Key(key) if depth == 0 => key.clone(),
+            Segment::Key(key) => format!("__map_{key}"),
+            Segment::Index(index) => format!("__list_{index}"),
+        })
+        .collect()
+}
+
+/// Returns the public key in a `recipient` field.
+fn recipient(leaf: &Leaf) -> &str {
+    leaf.text().unwrap_or_default().trim()
 }

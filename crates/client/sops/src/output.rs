@@ -15,6 +15,7 @@ type Edit = (Range<usize>, String);
 /// Formats a string for the position of a leaf.
 type Quote = fn(&str, &Leaf) -> String;
 
+/// Returns `text` without its encryption. `values` has the plaintext of each leaf of `document`.
 pub fn render(
     format: Format,
     text: &str,
@@ -22,40 +23,69 @@ pub fn render(
     values: &[Plain],
     cipher: &Cipher,
 ) -> Result<String, Error> {
-    let render_with = |quote: Quote| -> Result<String, Error> {
-        let mut edits = comment_edits(text, document, cipher);
-        edits.extend(document.metadata_ranges.iter().map(|range| (range.clone(), String::new())));
-        for (leaf, plain) in document.leaves.iter().zip(values).filter(|(_, p)| p.was_encrypted) {
-            edits.push(value_edit(text, leaf, &plain.value, quote)?);
-        }
-        Ok(apply(text, edits))
+    let quote: Quote = match format {
+        Format::Json => |text, _| json::quote(text),
+        Format::Dotenv => |text, _| text.replace('\n', "\\n"),
+        Format::Ini => |text, _| lines::quote_ini(text),
+        Format::Yaml => return render_yaml(text, document, values, cipher),
     };
-    match format {
-        Format::Json => render_with(|text, _| json::quote(text)),
-        Format::Dotenv => render_with(|text, _| text.replace('\n', "\\n")),
-        Format::Ini => render_with(|text, _| lines::quote_ini(text)),
-        Format::Yaml => {
-            // The MAC does not cover the layout, which can change the meaning of unquoted and block scalars.
-            let styles: [Quote; 2] = [
-                |text, leaf| yaml::scalar::format(text, leaf.block_indent.unwrap_or_default()),
-                |text, _| yaml::scalar::double_quoted(text),
-            ];
-            for quote in styles {
-                let output = render_with(quote)?;
-                if has_values(&output, document, values) {
-                    return Ok(output);
-                }
-            }
-            Err(syntax(1, "the layout is not supported: save the file with 'sops edit'"))
+    render_with(quote, text, document, values, cipher)
+}
+
+/// The MAC does not cover the layout, which can change the meaning of unquoted and block scalars.
+/// The output is therefore parsed again. If its values differ, all strings are double-quoted.
+fn render_yaml(
+    text: &str,
+    document: &Document,
+    values: &[Plain],
+    cipher: &Cipher,
+) -> Result<String, Error> {
+    let styles: [Quote; 2] = [
+        |text, leaf| yaml::scalar::format(text, leaf.block_indent.unwrap_or_default()),
+        |text, _| yaml::scalar::double_quoted(text),
+    ];
+
+    for quote in styles {
+        let output = render_with(quote, text, document, values, cipher)?;
+        if has_values(&output, document, values) {
+            return Ok(output);
         }
     }
+
+    Err(syntax(1, "the layout is not supported: save the file with 'sops edit'"))
+}
+
+fn render_with(
+    quote: Quote,
+    text: &str,
+    document: &Document,
+    values: &[Plain],
+    cipher: &Cipher,
+) -> Result<String, Error> {
+    let mut edits: Vec<Edit> = text
+        .match_indices(PREFIX)
+        .filter_map(|(start, _)| comment_edit(text, start, document, cipher))
+        .collect();
+
+    for range in &document.metadata_ranges {
+        edits.push((range.clone(), String::new()));
+    }
+
+    for (leaf, plain) in document.leaves.iter().zip(values) {
+        if plain.was_encrypted {
+            edits.push(value_edit(text, leaf, &plain.value, quote)?);
+        }
+    }
+
+    Ok(apply(text, edits))
 }
 
 fn value_edit(text: &str, leaf: &Leaf, value: &Value, quote: Quote) -> Result<Edit, Error> {
     let mut range = leaf.range.clone();
     let replacement = match value {
         Value::Text(bytes) => {
-            quote(str::from_utf8(bytes).map_err(|_| ErrorKind::NotText.at(leaf.line))?, leaf)
+            let string = str::from_utf8(bytes).map_err(|_| ErrorKind::NotText.at(leaf.line))?;
+            quote(string, leaf)
         }
         Value::Comment(comment) => {
             // The comment replaces the list entry, including its dash.
@@ -72,37 +102,62 @@ fn value_edit(text: &str, leaf: &Leaf, value: &Value, quote: Quote) -> Result<Ed
         .to_owned(),
         other => String::from_utf8_lossy(&other.to_bytes()).into_owned(),
     };
+
     Ok((range, replacement))
 }
 
-/// Decrypts the comments. Each is bound to the keys of its collection, which contains the previous or the next value.
-fn comment_edits(text: &str, document: &Document, cipher: &Cipher) -> Vec<Edit> {
-    let to_edit = |(start, _): (usize, &str)| {
-        let before = text[..start].strip_suffix(' ').unwrap_or(&text[..start]);
-        let next = document.leaves.partition_point(|leaf| leaf.range.start <= start);
-        let previous = next.checked_sub(1).and_then(|index| document.leaves.get(index));
-        if !before.ends_with(['#', ';']) || previous.is_some_and(|l| l.range.contains(&start)) {
-            return None;
+/// Decrypts the ciphertext at the offset `start`. Returns `None` unless it is a valid comment.
+fn comment_edit(text: &str, start: usize, document: &Document, cipher: &Cipher) -> Option<Edit> {
+    let before = &text[..start];
+    if !before.strip_suffix(' ').unwrap_or(before).ends_with(['#', ';']) {
+        return None;
+    }
+
+    // A comment sign within a value does not start a comment.
+    let next_index = document.leaves.partition_point(|leaf| leaf.range.start <= start);
+    let previous = document.leaves[..next_index].last();
+    let next = document.leaves.get(next_index);
+    if previous.is_some_and(|leaf| leaf.range.contains(&start)) {
+        return None;
+    }
+
+    // A ciphertext ends with `]`. Stopping at `[` as well keeps the search from passing the start
+    // of the next one.
+    let fields_start = start + PREFIX.len();
+    let end = fields_start + text[fields_start..].find(['[', ']'])? + 1;
+
+    let neighbors = next.into_iter().chain(previous);
+    match decrypt_comment(&text[start..end], neighbors, cipher)? {
+        Value::Comment(comment) => Some((start..end, comment)),
+        _ => None,
+    }
+}
+
+/// A comment is bound to the keys of its collection, which the parsers do not report. That
+/// collection contains the next or the previous value, so every prefix of their keys is tried.
+fn decrypt_comment<'a>(
+    ciphertext: &str,
+    neighbors: impl Iterator<Item = &'a Leaf>,
+    cipher: &Cipher,
+) -> Option<Value> {
+    for leaf in neighbors {
+        for depth in (0..=leaf.keys().count()).rev() {
+            if let Some(value) = cipher.decrypt(ciphertext, &context(leaf.keys().take(depth))) {
+                return Some(value);
+            }
         }
-        // A value ends at the first bracket, and another cannot start before it.
-        let len = PREFIX.len() + text[start + PREFIX.len()..].find(['[', ']'])? + 1;
-        let ciphertext = &text[start..start + len];
-        let mut contexts = document.leaves.get(next).into_iter().chain(previous).flat_map(|leaf| {
-            (0..=leaf.keys().count()).rev().map(move |depth| context(leaf.keys().take(depth)))
-        });
-        let value = contexts.find_map(|keys| cipher.decrypt(ciphertext, &keys));
-        match value.or_else(|| cipher.decrypt(ciphertext, ":"))? {
-            Value::Comment(comment) => Some((start..start + len, comment)),
-            _ => None,
-        }
-    };
-    text.match_indices(PREFIX).filter_map(to_edit).collect()
+    }
+
+    // A document without values can still have comments at its top level.
+    cipher.decrypt(ciphertext, ":")
 }
 
 /// Applies the edits. One that starts within an earlier one is skipped.
 fn apply(text: &str, mut edits: Vec<Edit>) -> String {
     edits.sort_by_key(|(range, _)| range.start);
-    let (mut output, mut offset) = (String::new(), 0);
+
+    let mut output = String::new();
+    let mut offset = 0;
     for (range, replacement) in edits {
         if let Some(unchanged) = text.get(offset..range.start) {
             output.push_str(unchanged);
@@ -110,17 +165,29 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> String {
             offset = range.end;
         }
     }
+
     output + text.get(offset..).unwrap_or_default()
 }
 
 /// Returns whether the YAML text `output` has the keys of `document` and exactly the verified `values`.
 fn has_values(output: &str, document: &Document, values: &[Plain]) -> bool {
     let Ok(parsed) = yaml::parse(output) else { return false };
-    let entry = |(leaf, value): (&Leaf, &Value)| {
-        let bytes = value.mac_bytes();
-        (!bytes.is_empty()).then(|| (context(leaf.keys()), bytes.to_vec()))
-    };
-    let expected = document.leaves.iter().zip(values.iter().map(|plain| &plain.value));
-    let actual = parsed.leaves.iter().map(|leaf| (leaf, &leaf.value));
-    actual.filter_map(entry).eq(expected.filter_map(entry))
+
+    let expected = document
+        .leaves
+        .iter()
+        .zip(values)
+        .filter_map(|(leaf, plain)| authenticated_entry(leaf, &plain.value));
+    let actual = parsed.leaves.iter().filter_map(|leaf| authenticated_entry(leaf, &leaf.value));
+
+    actual.eq(expected)
+}
+
+/// Returns the keys of `leaf` and the bytes that `value` contributes to the MAC, if there are any.
+fn authenticated_entry<'a>(leaf: &Leaf, value: &'a Value) -> Option<(String, &'a [u8])> {
+    let bytes = value.mac_bytes();
+    if bytes.is_empty() {
+        return None;
+    }
+    Some((context(leaf.keys()), bytes))
 }

@@ -28,7 +28,10 @@ impl Value {
             ".inf" => Self::Literal("+Inf".into()),
             "-.inf" => Self::Literal("-Inf".into()),
             ".nan" => Self::Literal("NaN".into()),
-            _ => canonical_number(text).map_or_else(|| Self::text(text), Self::Literal),
+            _ => match canonical_number(text) {
+                Some(number) => Self::Literal(number),
+                None => Self::text(text),
+            },
         }
     }
 
@@ -54,9 +57,14 @@ impl Value {
 
 /// Formats a decimal number without an exponent or redundant digits.
 pub fn canonical_number(text: &str) -> Option<String> {
+    // As an integer, negative zero would lose its sign.
+    if text != "-0"
+        && let Ok(integer) = text.parse::<i64>()
+    {
+        return Some(integer.to_string());
+    }
+
     let is_numeric = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    let float = || text.parse::<f64>().ok().filter(|number| is_numeric && number.is_finite());
-    let integer =
-        text.parse::<i64>().ok().filter(|_| text != "-0").map(|number| number.to_string());
-    integer.or_else(|| Some(float()?.to_string()))
+    let float: f64 = text.parse().ok()?;
+    (is_numeric && float.is_finite()).then(|| float.to_string())
 }

@@ -29,6 +29,7 @@ struct Collection {
     key: Option<Position>,
 }
 
+/// Builds a document from the events of the parser.
 struct Builder<'a> {
     text: &'a str,
     stack: Vec<Collection>,
@@ -39,12 +40,20 @@ struct Builder<'a> {
 }
 
 pub fn parse(text: &str) -> Result<Document, Error> {
-    let (stack, path, document) = (Vec::new(), Vec::new(), Document::default());
-    let mut builder = Builder { text, stack, path, content_end: 0, document };
+    let mut builder = Builder {
+        text,
+        stack: Vec::new(),
+        path: Vec::new(),
+        content_end: 0,
+        document: Document::default(),
+    };
+
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| syntax(error.marker().line(), error.info()))?;
-        let (line, column) = (span.start.line(), span.start.col());
-        let position = Position { range: span.byte_range().unwrap_or_default(), line, column };
+        let line = span.start.line();
+        let range = span.byte_range().unwrap_or_default();
+        let position = Position { range, line, column: span.start.col() };
+
         match event {
             Event::MappingStart { tag: None, .. } => builder.open(true, line)?,
             Event::SequenceStart { tag: None, .. } => builder.open(false, line)?,
@@ -64,6 +73,7 @@ pub fn parse(text: &str) -> Result<Document, Error> {
             _ => {}
         }
     }
+
     Ok(builder.document)
 }
 
@@ -84,6 +94,7 @@ impl Builder<'_> {
         if self.expects_key() || self.stack.len() == MAX_DEPTH {
             return Err(syntax(line, "a key is not a string, or the nesting is too deep"));
         }
+
         self.start_entry();
         self.stack.push(Collection { is_mapping, count: 0, key: None });
         Ok(())
@@ -106,18 +117,25 @@ impl Builder<'_> {
 
     fn push(&mut self, value: Value, position: Position) -> Result<(), Error> {
         let Position { range, line, column } = position;
+
+        // In a mapping, a block scalar starts at the next indentation level after its key. In a
+        // list, it starts in the column of the entry.
         let block_indent = self.stack.last().map(|parent| match &parent.key {
             Some(key) => (key.column / INDENT + 1) * INDENT,
             None => column,
         });
+
         if value != Value::Null {
             self.content_end = range.end;
         }
         self.document.push(Leaf { path: self.path.clone(), value, range, line, block_indent })
     }
 
+    /// Adds the index of a list entry to the path. In a mapping, [`Self::key`] has added the key.
     fn start_entry(&mut self) {
-        if let Some(parent) = self.stack.last().filter(|parent| !parent.is_mapping) {
+        if let Some(parent) = self.stack.last()
+            && !parent.is_mapping
+        {
             self.path.push(Segment::Index(parent.count));
         }
     }
@@ -125,15 +143,24 @@ impl Builder<'_> {
     fn finish_entry(&mut self) {
         let Some(parent) = self.stack.last_mut() else { return };
         parent.count += 1;
-        if let Some(key) = parent.key.take().filter(|_| self.path.len() == 1)
+
+        if let Some(key) = parent.key.take()
+            && self.path.len() == 1
             && is_metadata(&self.path)
         {
-            // The last scalar is followed by a line ending, or includes it if it is a block scalar.
-            let last = self.content_end.saturating_sub(1);
-            let mut rest = self.text.bytes().skip(last);
-            let end = rest.position(|byte| byte == b'\n').map_or(self.text.len(), |n| last + n + 1);
+            let end = self.content_line_end();
             self.document.metadata_ranges.push(key.range.start..end);
         }
         self.path.pop();
+    }
+
+    /// Returns the offset after the line ending of the last scalar.
+    fn content_line_end(&self) -> usize {
+        // A block scalar includes its line ending, so the search starts at the scalar's last byte.
+        let last = self.content_end.saturating_sub(1);
+        match self.text.bytes().skip(last).position(|byte| byte == b'\n') {
+            Some(distance) => last + distance + 1,
+            None => self.text.len(),
+        }
     }
 }

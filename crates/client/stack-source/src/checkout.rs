@@ -34,19 +34,28 @@ impl ContextSource for Checkout {
         options: &'a BuildOptions,
     ) -> BoxFuture<'a, Result<ContextArchive, ImageError>> {
         Box::pin(async move {
+            // The process returns to the slot only after a complete transfer. If the caller drops
+            // the stream earlier, the next request would read the remaining frames as its response.
             let mut slot = self.process.clone().lock_owned().await;
-            let closed =
-                || ImageError::Interrupted("an earlier upload closed the checkout".to_owned());
-            let mut process = slot.take().ok_or_else(closed)?;
-            let header = process.call(options, RESPONSE_TIMEOUT).await;
+            let Some(mut process) = slot.take() else {
+                let message = "an earlier upload closed the checkout".to_owned();
+                return Err(ImageError::Interrupted(message));
+            };
+
             let ArchiveHeader { dockerfile, dockerfile_name } =
-                header.map_err(|error: SourceError| match error.is_transient() {
-                    true => ImageError::Interrupted(error.message),
-                    false => ImageError::Failed(error.message),
-                })?;
+                process.call(options, RESPONSE_TIMEOUT).await.map_err(to_image_error)?;
+
             let chunks = stream::try_unfold(Transfer { process, slot }, Transfer::next).boxed();
             Ok(ContextArchive { dockerfile, dockerfile_name, chunks })
         })
+    }
+}
+
+fn to_image_error(error: SourceError) -> ImageError {
+    if error.is_transient() {
+        ImageError::Interrupted(error.message)
+    } else {
+        ImageError::Failed(error.message)
     }
 }
 
@@ -62,6 +71,8 @@ impl Transfer {
         if !chunk.is_empty() {
             return Ok(Some((chunk.into(), self)));
         }
+
+        // An empty frame ends the archive. The response after it reports whether it is complete.
         self.process.read_response::<()>(RESPONSE_TIMEOUT).await.map_err(io::Error::other)?;
         *self.slot = Some(self.process);
         Ok(None)

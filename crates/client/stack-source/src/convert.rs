@@ -15,16 +15,19 @@ use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions};
 /// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of this process.
 pub fn serve() -> io::Result<()> {
     limits::apply(limits::MAX_CPU_SECONDS)?;
+
     let mut channel = Channel::open()?;
     let ConvertRequest { options, contents } = channel.read()?;
     let files = PartialFiles(contents.into_iter().collect());
+
     // The names of stored sources are relative to their project directory.
     respond_stack(&mut channel, &load(files, Some(PathBuf::new()), &options))
 }
 
 /// Converts the Compose files in `dir`, which can only read files beneath it.
 pub fn load_directory(dir: &Path, options: &LoadOptions) -> Result<ConvertedStack, SourceError> {
-    load(ConfinedDirectory::open(dir).map_err(SourceError::invalid_content)?, None, options)
+    let directory = ConfinedDirectory::open(dir).map_err(SourceError::invalid_content)?;
+    load(directory, None, options)
 }
 
 fn load(
@@ -39,25 +42,29 @@ fn load(
         variables: options.variables.clone(),
         project_directory,
         ..swarm_compose::LoadOptions::new(access)
-    });
-    stack.map(|stack| from_stack(&stack)).map_err(SourceError::invalid_content)
+    })
+    .map_err(SourceError::invalid_content)?;
+
+    Ok(from_stack(&stack))
 }
 
 /// Returns the input of the deployment pipeline for a loaded stack.
 pub fn from_stack(stack: &Stack) -> ConvertedStack {
     let spec = stack.to_spec();
-    let services = stack.services.iter().zip(&spec.services).enumerate();
-    let builds = services.filter_map(|(index, (service, declaration))| {
-        Some(ServiceBuild {
+
+    let mut builds = Vec::new();
+    for (index, (service, declaration)) in stack.services.iter().zip(&spec.services).enumerate() {
+        let Some(build) = &service.build else { continue };
+        builds.push(ServiceBuild {
             index,
             key: service.key.clone(),
             location: format!("{}.build", declaration.location),
-            options: build_options(service.build.clone()?),
-            secrets: build_secrets(service.build.as_ref()?),
+            options: build_options(build.clone()),
+            secrets: build_secrets(build),
             input_digest: None,
-        })
-    });
-    let builds = builds.collect();
+        });
+    }
+
     ConvertedStack { spec, builds, warnings: stack.warnings.clone() }
 }
 
@@ -84,6 +91,10 @@ fn build_options(build: StackBuild) -> BuildOptions {
         no_cache_filter: build.no_cache_filter,
         additional_contexts: build.additional_contexts,
         shm_size: build.shm_size,
-        ulimits: build.ulimits.into_iter().map(|u| (u.name, (u.soft, u.hard))).collect(),
+        ulimits: build
+            .ulimits
+            .into_iter()
+            .map(|limit| (limit.name, (limit.soft, limit.hard)))
+            .collect(),
     }
 }

@@ -34,14 +34,15 @@ pub struct StackHelper {
 impl StackHelper {
     /// Creates a helper for the binary at `program`. Starts no process.
     pub fn new(program: PathBuf) -> Self {
-        let total = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total());
-        let memory = (total / MEMORY_DIVISOR).max(2 * MAX_CHECKOUT_BYTES) >> 20;
+        let total_bytes = nix::sys::sysinfo::sysinfo().map_or(0, |info| info.ram_total());
+        let memory_mib = (total_bytes / MEMORY_DIVISOR).max(2 * MAX_CHECKOUT_BYTES) >> 20;
+
         Self {
             converter: Converter::new(program.clone(), &["convert"]),
             git: GitClient::new(program.clone()),
             program,
             slots: Arc::new(Semaphore::new(MAX_CONCURRENCY)),
-            memory: Arc::new(Semaphore::new(memory as usize)),
+            memory: Arc::new(Semaphore::new(memory_mib as usize)),
         }
     }
 
@@ -68,15 +69,21 @@ impl StackHelper {
         commit: &str,
         options: &LoadOptions,
     ) -> Result<(ConvertedStack, Checkout), SourceError> {
-        let memory = self.memory.clone().acquire_many_owned(MAX_CHECKOUT_MIB).await;
-        let mut memory = memory.map_err(|error| SourceError::internal("reserve memory", error))?;
+        // The size is unknown until the commit is fetched, so reserve the maximum.
+        let mut memory = self
+            .memory
+            .clone()
+            .acquire_many_owned(MAX_CHECKOUT_MIB)
+            .await
+            .map_err(|error| SourceError::internal("reserve memory", error))?;
 
         let (mut process, fetched) = self.git.check_out(repository, commit).await?;
         let request = LoadRequest { options: options.clone(), omitted: fetched.omitted };
         let stack = request_stack(&mut process, &request).await?;
 
         // Builds can take long, so retain only the memory that the files use.
-        let used = memory.split((fetched.used_bytes >> 20) as usize).unwrap_or(memory);
+        let used_mib = (fetched.used_bytes >> 20) as usize;
+        let used = memory.split(used_mib).unwrap_or(memory);
         Ok((stack, Checkout::new(process, used)))
     }
 

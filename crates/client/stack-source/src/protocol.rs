@@ -54,5 +54,8 @@ pub fn respond_stack(
     stack: &Result<ConvertedStack, SourceError>,
 ) -> io::Result<()> {
     channel.respond(stack)?;
-    stack.iter().try_for_each(|stack| channel.write_frame(&stack.spec.encode_to_vec()))
+    if let Ok(stack) = stack {
+        channel.write_frame(&stack.spec.encode_to_vec())?;
+    }
+    Ok(())
 }

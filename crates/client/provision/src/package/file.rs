@@ -26,9 +26,15 @@ pub enum Format {
 impl Format {
     /// Returns the format that a file name or URL indicates.
     pub fn from_name(name: &str) -> Option<Self> {
-        let suffixes =
-            [(".deb", Self::Deb), (".rpm", Self::Rpm), (".tar.gz", Self::Tar), (".tar", Self::Tar)];
-        suffixes.into_iter().find(|(suffix, _)| name.ends_with(suffix)).map(|(_, format)| format)
+        if name.ends_with(".deb") {
+            Some(Self::Deb)
+        } else if name.ends_with(".rpm") {
+            Some(Self::Rpm)
+        } else if name.ends_with(".tar.gz") || name.ends_with(".tar") {
+            Some(Self::Tar)
+        } else {
+            None
+        }
     }
 
     /// Returns the function of the script that installs this format.
@@ -62,6 +68,7 @@ impl PackageFile {
     pub(super) fn read(path: PathBuf, format: Format) -> Result<Self, PackageError> {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let package = Self::new(path, name, format, None)?;
+
         let list_path = package.path.with_file_name(CHECKSUMS_FILE);
         let list = match std::fs::read_to_string(&list_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(package),
@@ -70,6 +77,7 @@ impl PackageFile {
         if listed_checksum(&list, &package.name).is_some_and(|sum| sum != package.sha256) {
             return Err(PackageError::Checksum { name: package.name, list: list_path });
         }
+
         Ok(package)
     }
 
@@ -86,16 +94,22 @@ impl PackageFile {
         temp: Option<TempPath>,
     ) -> Result<Self, PackageError> {
         let (size, sha256) = checksum(&path).map_err(PackageError::read(&path))?;
+
         let is_compressed = path.extension().is_none_or(|extension| extension != "tar");
         let extracted = if is_compressed { size * COMPRESSION_RATIO } else { size };
         let required_space = size + 2 * extracted;
+
         Ok(Self { path, name, format, size, required_space, sha256, _temporary: temp })
     }
 }
 
+/// Returns the size of the file and its hexadecimal SHA-256 checksum.
 fn checksum(path: &Path) -> io::Result<(u64, String)> {
-    let (mut file, mut context) = (File::open(path)?, Context::new(&SHA256));
-    let (mut buffer, mut size) = (vec![0; READ_BUFFER_SIZE], 0);
+    let mut file = File::open(path)?;
+    let mut context = Context::new(&SHA256);
+    let mut buffer = vec![0; READ_BUFFER_SIZE];
+    let mut size = 0;
+
     loop {
         let length = file.read(&mut buffer)?;
         if length == 0 {
@@ -108,10 +122,16 @@ fn checksum(path: &Path) -> io::Result<(u64, String)> {
 
 /// Returns the checksum of `name` in the output of `sha256sum`.
 fn listed_checksum<'l>(list: &'l str, name: &str) -> Option<&'l str> {
-    let mut entries = list.lines().filter_map(|line| line.split_once(' '));
-    let is_match =
-        |file: &str| file.trim_start_matches([' ', '*']).trim_start_matches("./") == name;
-    entries.find(|(_, file)| is_match(file)).map(|(checksum, _)| checksum)
+    for line in list.lines() {
+        let Some((checksum, file)) = line.split_once(' ') else { continue };
+
+        // The name follows a second space, or an asterisk if the file was read in binary mode.
+        let file = file.trim_start_matches([' ', '*']).trim_start_matches("./");
+        if file == name {
+            return Some(checksum);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -41,25 +41,33 @@ pub fn archive(dir: &Path) -> Result<TempPath, PackageError> {
 fn write_archive(dir: &Path) -> io::Result<TempPath> {
     let (file, path) = tempfile::Builder::new().suffix(".tar").tempfile()?.into_parts();
     let mut archive = Builder::new(BufWriter::with_capacity(WRITE_BUFFER_SIZE, file));
+
     for &(name, mode, content) in FILES {
         let mut header = Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(mode);
         archive.append_data(&mut header, format!("{ROOT}/{name}"), content.as_bytes())?;
     }
+
     for entry in dir.read_dir()? {
         let entry = entry?;
-        if let Some(name) = entry.file_name().to_str().filter(|name| is_binary_name(name)) {
+        if let Some(name) = entry.file_name().to_str()
+            && is_binary_name(name)
+        {
             archive.append_path_with_name(entry.path(), format!("{ROOT}/bin/{name}"))?;
         }
     }
+
     archive.into_inner()?.flush()?;
     Ok(path)
 }
 
+/// Returns whether `name` is that of the daemon, the client or a helper such as `swarmd-stack`.
 fn is_binary_name(name: &str) -> bool {
-    let is_helper = |suffix: &str| suffix.bytes().all(|byte| byte.is_ascii_lowercase());
-    matches!(name, "swarmd" | "swarmctl") || name.strip_prefix("swarmd-").is_some_and(is_helper)
+    match name.strip_prefix("swarmd-") {
+        Some(helper) => helper.bytes().all(|byte| byte.is_ascii_lowercase()),
+        None => matches!(name, "swarmd" | "swarmctl"),
+    }
 }
 
 #[cfg(test)]

@@ -17,9 +17,11 @@ use crate::context;
 pub fn serve() -> io::Result<()> {
     fetch::run(FETCH_TIMEOUT)?;
     confinement::enter_checkout()?;
+
     let mut channel = Channel::open()?;
     let request: LoadRequest = channel.read()?;
     respond_stack(&mut channel, &load(&request))?;
+
     loop {
         let options = channel.read()?;
         context::send(&mut channel, &options)?;
@@ -27,25 +29,37 @@ pub fn serve() -> io::Result<()> {
 }
 
 fn load(LoadRequest { options, omitted }: &LoadRequest) -> Result<ConvertedStack, SourceError> {
-    let mut stack = convert::load_directory(Path::new(CHECKOUT_DIR), options).map_err(|error| {
-        let lines: Vec<_> =
-            [error.message.clone()].into_iter().chain(notes(&error.message, omitted)).collect();
-        SourceError::new(error.kind, lines.join("\n"))
-    })?;
+    let mut stack = match convert::load_directory(Path::new(CHECKOUT_DIR), options) {
+        Ok(stack) => stack,
+        Err(error) => {
+            let mut lines = vec![error.message.clone()];
+            lines.extend(notes(&error.message, omitted));
+            return Err(SourceError::new(error.kind, lines.join("\n")));
+        }
+    };
+
     let notes = notes(&stack.warnings.join("\n"), omitted);
     stack.warnings.extend(notes);
+
     for build in &mut stack.builds {
-        let digest = context::input_digest(&build.options, omitted);
-        let located = |error| SourceError::invalid_content(format!("{}: {error}", build.location));
-        build.input_digest = Some(digest.map_err(located)?);
+        let digest = context::input_digest(&build.options, omitted).map_err(|error| {
+            SourceError::invalid_content(format!("{}: {error}", build.location))
+        })?;
+        build.input_digest = Some(digest);
     }
+
     Ok(stack)
 }
 
 /// Explains the omitted paths that `diagnostics` may refer to.
 fn notes(diagnostics: &str, omitted: &[OmittedPath]) -> Vec<String> {
-    let is_mentioned = |omitted: &&OmittedPath| {
-        omitted.path.file_name().is_some_and(|name| diagnostics.contains(&*name.to_string_lossy()))
-    };
-    omitted.iter().filter(is_mentioned).map(OmittedPath::to_string).collect()
+    let mut notes = Vec::new();
+    for entry in omitted {
+        if let Some(name) = entry.path.file_name()
+            && diagnostics.contains(&*name.to_string_lossy())
+        {
+            notes.push(entry.to_string());
+        }
+    }
+    notes
 }

@@ -19,12 +19,15 @@ const MAX_CHUNK_LEN: usize = 64 << 10;
 /// Returns a digest of the options and of the files in the context, which is independent of the time of the checkout.
 pub fn input_digest(options: &BuildOptions, omitted: &[OmittedPath]) -> io::Result<String> {
     let context = BuildContext::open(options)?;
-    let is_included =
-        |omitted: &&OmittedPath| context.includes(&Path::new(CHECKOUT_DIR).join(&omitted.path));
-    if let Some(omitted) = omitted.iter().find(is_included) {
-        let remedy = "commit its content, or exclude it from the context in .dockerignore";
-        return Err(io::Error::other(format!("{omitted}: {remedy}")));
+
+    // An image that is built without an omitted file would be incomplete.
+    for entry in omitted {
+        if context.includes(&Path::new(CHECKOUT_DIR).join(&entry.path)) {
+            let remedy = "commit its content, or exclude it from the context in .dockerignore";
+            return Err(io::Error::other(format!("{entry}: {remedy}")));
+        }
     }
+
     let mut digest = DigestWriter(Context::new(&SHA256));
     serde_json::to_writer(&mut digest, options)?;
     context.write(&mut digest, HeaderMode::Deterministic)?;
@@ -37,16 +40,21 @@ pub fn send(channel: &mut Channel, options: &BuildOptions) -> io::Result<()> {
         Ok(context) => context,
         Err(error) => return channel.respond::<()>(&Err(SourceError::invalid_content(error))),
     };
+
     channel.respond(&Ok(ArchiveHeader {
         dockerfile: context.dockerfile.clone(),
         dockerfile_name: context.dockerfile_name.clone(),
     }))?;
+
     // Keep the modification times, because compilers compare them with the results in a cache mount.
     let result = context.write(FrameWriter(channel), HeaderMode::Complete);
+
+    // An empty frame ends the archive, and the response after it reports whether it is complete.
     channel.write_frame(&[])?;
     channel.respond(&result.map_err(SourceError::invalid_content))
 }
 
+/// Adds the written bytes to a digest.
 struct DigestWriter(Context);
 
 impl Write for DigestWriter {
@@ -60,11 +68,14 @@ impl Write for DigestWriter {
     }
 }
 
+/// Sends the written bytes as frames, none of which is empty.
 struct FrameWriter<'a>(&'a mut Channel);
 
 impl Write for FrameWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        bytes.chunks(MAX_CHUNK_LEN).try_for_each(|chunk| self.0.write_frame(chunk))?;
+        for chunk in bytes.chunks(MAX_CHUNK_LEN) {
+            self.0.write_frame(chunk)?;
+        }
         Ok(bytes.len())
     }
 

@@ -14,6 +14,7 @@ use swarm_stack_source::sops::{
 pub fn serve_key() -> io::Result<()> {
     let mut channel = Channel::open()?;
     channel.read::<()>()?;
+
     let key = Key::generate();
     let pair = KeyPair { recipient: key.recipient().to_owned(), private_key: key.expose() };
     channel.respond(&Ok(pair))
@@ -23,19 +24,25 @@ pub fn serve_key() -> io::Result<()> {
 pub fn serve_decrypt() -> io::Result<()> {
     let mut channel = Channel::open()?;
     let DecryptRequest { private_keys, files } = channel.read()?;
-    let keys: Result<Vec<Key>, _> = private_keys.iter().map(|key| key.parse::<Key>()).collect();
-    let keys = keys.map_err(|error| SourceError::internal("read the keys", error));
-    channel.respond(&keys.map(|keys| decrypt(&files, &keys)))
+
+    let keys: Result<Vec<Key>, _> = private_keys.iter().map(|key| key.parse()).collect();
+    let response = match keys {
+        Ok(keys) => Ok(decrypt(&files, &keys)),
+        Err(error) => Err(SourceError::internal("read the keys", error)),
+    };
+    channel.respond(&response)
 }
 
 fn decrypt(files: &[EncryptedFile], keys: &[Key]) -> DecryptResponse {
-    let decrypt_one = |(index, file): (usize, &EncryptedFile)| {
+    let mut plaintexts = Vec::new();
+    for (index, file) in files.iter().enumerate() {
         let options = Options { file_name: &file.name, extract: &file.extract };
-        swarm_sops::decrypt(&file.text, keys, options).map_err(|error| FileError {
-            index,
-            line: error.line,
-            message: error.kind.to_string(),
-        })
-    };
-    files.iter().enumerate().map(decrypt_one).collect()
+        match swarm_sops::decrypt(&file.text, keys, options) {
+            Ok(plaintext) => plaintexts.push(plaintext),
+            Err(error) => {
+                return Err(FileError { index, line: error.line, message: error.kind.to_string() });
+            }
+        }
+    }
+    Ok(plaintexts)
 }
