@@ -37,15 +37,19 @@ pub use snapshot::list;
 /// Maximum number of CPUs that a job uses.
 const MAX_CPUS: usize = 4;
 
-/// Restricts the process to [`MAX_CPUS`] CPUs, which bounds its memory: `rustic_core` sizes its thread pools and queues by
-/// the number of available CPUs, and has no option for it.
+/// Restricts the process to `MAX_CPUS` CPUs, which bounds its memory: `rustic_core` sizes its
+/// thread pools and queues by the number of available CPUs, and has no option for it.
 pub fn limit_cpus() {
     let Ok(allowed) = sched_getaffinity(None) else { return };
+
     // Starting at the current CPU spreads concurrent jobs.
     let current = sched_getcpu();
     let cpus = (0..CpuSet::MAX_CPU).map(|offset| (current + offset) % CpuSet::MAX_CPU);
     let mut selected = CpuSet::new();
-    cpus.filter(|cpu| allowed.is_set(*cpu)).take(MAX_CPUS).for_each(|cpu| selected.set(cpu));
+    for cpu in cpus.filter(|cpu| allowed.is_set(*cpu)).take(MAX_CPUS) {
+        selected.set(cpu);
+    }
+
     // The job also works without the limit.
     let _ = sched_setaffinity(None, &selected);
 }

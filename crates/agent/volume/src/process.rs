@@ -24,15 +24,18 @@ pub fn main() -> ExitCode {
         let _ = writeln!(io::stderr(), "failed to close inherited file descriptors: {error}");
         return ExitCode::FAILURE;
     }
+
     let Ok((job, commands)) = read_job() else {
         let _ = writeln!(io::stderr(), "swarmd-volume is started by swarmd and has no options");
         return ExitCode::from(2);
     };
+
     let control = Control::new(|event| {
         let line = serde_json::to_string(event).unwrap_or_default() + "\n";
         // If the daemon has exited, `follow_commands` ends the process.
         let _ = io::stderr().write_all(line.as_bytes());
     });
+
     let (event, code) = match confine_and_run(job, commands, &control) {
         Ok(snapshots) => (Event::Finished(snapshots), ExitCode::SUCCESS),
         Err(error) => (Event::Failed(error), ExitCode::FAILURE),
@@ -43,7 +46,8 @@ pub fn main() -> ExitCode {
 
 fn read_job() -> io::Result<(Job, BufReader<UnixStream>)> {
     let socket = UnixStream::from(io::stderr().as_fd().try_clone_to_owned()?);
-    let (mut reader, mut line) = (BufReader::new(socket), String::new());
+    let mut reader = BufReader::new(socket);
+    let mut line = String::new();
     reader.read_line(&mut line)?;
     Ok((serde_json::from_str(&line)?, reader))
 }
@@ -56,16 +60,20 @@ fn confine_and_run(
     if !locate_repository(&mut job)? {
         return Ok(Vec::new());
     }
+
     if job.storage_mut().is_some() {
         backup::limit_cpus();
     }
     let allow_network = matches!(job.storage_mut(), Some(Storage::S3(_)));
     let directories = relocate(&mut job);
-    Confinement { directories, allow_network, ..Confinement::default() }.enter().map_err(
-        |error| JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}")),
-    )?;
+    let confinement = Confinement { directories, allow_network, ..Confinement::default() };
+    confinement.enter().map_err(|error| {
+        JobError::new(ErrorKind::Other, format!("failed to confine the process: {error}"))
+    })?;
+
     let follower = control.clone();
     std::thread::spawn(move || follow_commands(commands, &follower));
+
     let _lock = lock_destination(&job).map_err(|error| {
         JobError::new(ErrorKind::Other, format!("failed to lock the destination: {error}"))
     })?;
@@ -78,20 +86,27 @@ fn lock_destination(job: &Job) -> io::Result<Option<std::fs::File>> {
         return Ok(None);
     };
     let dir = std::fs::File::open(destination)?;
-    dir.lock().map(|()| Some(dir))
+    dir.lock()?;
+    Ok(Some(dir))
 }
 
+/// Applies the daemon's commands, and ends the process when the daemon closes the socket.
 fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {
-    let lines = commands.lines().map_while(Result::ok);
-    lines.filter_map(|line| serde_json::from_str(&line).ok()).for_each(|c| control.apply(c));
+    for line in commands.lines().map_while(Result::ok) {
+        if let Ok(command) = serde_json::from_str(&line) {
+            control.apply(command);
+        }
+    }
     std::process::exit(1);
 }
 
 /// Checks the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if there is nothing to list.
 fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
-    let (creates, lists) = (matches!(job, Job::Prepare { .. }), matches!(job, Job::List { .. }));
+    let creates = matches!(job, Job::Prepare { .. });
+    let lists = matches!(job, Job::List { .. });
     let Some(Storage::Directory { target, path }) = job.storage_mut() else { return Ok(true) };
     let dir = target.join(&*path);
+
     let unreachable = |error: io::Error| {
         JobError::new(ErrorKind::Unreachable, format!("directory {}: {error}", target.display()))
     };
@@ -102,6 +117,7 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => false,
         Err(error) => return Err(unreachable(error)),
     };
+
     if !exists && !lists {
         return Err(JobError::new(ErrorKind::NotFound, format!("no backups in {}", dir.display())));
     }
@@ -111,26 +127,31 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
 /// Replaces the job's paths with their locations after confinement, and returns the directories to mount.
 fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
-    let mut mount =
-        |host_path: &mut PathBuf, subdirectory: PathBuf, path: &'static str, writable| {
-            let host_path = std::mem::replace(host_path, path.into());
-            directories.push(Directory { host_path, subdirectory, path, writable });
-        };
+
     if let Job::Send { source, .. } | Job::Reflink { source, .. } | Job::Backup { source, .. } = job
     {
-        mount(source, PathBuf::new(), SOURCE_DIR, false);
+        directories.push(relocate_path(source, SOURCE_DIR, false));
     }
     if let Job::Receive { destination, .. }
     | Job::Reflink { destination, .. }
     | Job::Restore { destination, .. } = job
     {
-        mount(destination, PathBuf::new(), DESTINATION_DIR, true);
+        directories.push(relocate_path(destination, DESTINATION_DIR, true));
     }
+
     let is_read_only = matches!(job, Job::List { .. } | Job::Restore { .. });
     if let Some(Storage::Directory { target, path }) = job.storage_mut() {
-        mount(target, std::mem::take(path), REPOSITORY_DIR, !is_read_only);
+        let directory = relocate_path(target, REPOSITORY_DIR, !is_read_only);
+        directories.push(Directory { subdirectory: std::mem::take(path), ..directory });
     }
+
     directories
+}
+
+/// Replaces `job_path` with `mount_point`, and returns the mount that makes the new path valid.
+fn relocate_path(job_path: &mut PathBuf, mount_point: &'static str, writable: bool) -> Directory {
+    let host_path = std::mem::replace(job_path, mount_point.into());
+    Directory { host_path, subdirectory: PathBuf::new(), path: mount_point, writable }
 }
 
 fn run(job: Job, control: &Control) -> Result<Vec<Snapshot>, JobError> {

@@ -67,13 +67,12 @@ impl Worker {
 
     async fn spawn(program: &Path, job: &Job, stdin: Stdio, stdout: Stdio) -> io::Result<Self> {
         let (local, remote) = socket_pair()?;
+
         let mut command = tokio::process::Command::new(program);
-        let is_inherited = |name: &OsStr| {
-            INHERITED_VARIABLES.iter().any(|allowed| name.eq_ignore_ascii_case(allowed))
-        };
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| is_inherited(name)));
         command.stdin(stdin).stdout(stdout).stderr(remote).kill_on_drop(true);
         let child = command.spawn()?;
+
         let (events, commands) = local.into_split();
         let events = FramedRead::new(events, LinesCodec::new_with_max_length(MAX_EVENT_LEN));
         let mut worker = Self { child, events, commands, output: String::new() };
@@ -98,12 +97,17 @@ impl Worker {
             if let Ok(event) = serde_json::from_str(&line) {
                 return event;
             }
+
             let remaining = MAX_OUTPUT_CHARS.saturating_sub(self.output.chars().count());
             self.output.extend([' '].into_iter().chain(line.chars()).take(remaining));
         }
+
         // The process may still be running if it sent an invalid line.
         let _ = self.child.start_kill();
-        let status = self.child.wait().await.map_or_else(|e| e.to_string(), |s| s.to_string());
+        let status = match self.child.wait().await {
+            Ok(status) => status.to_string(),
+            Err(error) => error.to_string(),
+        };
         let message = format!("{PROGRAM} exited unexpectedly ({status}){}", self.output);
         Event::Failed(JobError::new(ErrorKind::Interrupted, message))
     }
@@ -130,6 +134,9 @@ impl Worker {
     }
 }
 
+fn is_inherited(variable: &OsStr) -> bool {
+    INHERITED_VARIABLES.iter().any(|allowed| variable.eq_ignore_ascii_case(allowed))
+}
 /// Returns an asynchronous socket for the daemon and a blocking one for the process.
 fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     let (local, remote) = std::os::unix::net::UnixStream::pair()?;

@@ -28,8 +28,12 @@ pub struct Backend {
 impl Backend {
     /// Creates an adapter for `store`.
     pub fn new(store: Box<dyn Store>) -> Self {
-        let (failure, lock_deadline, pending_snapshot) = Default::default();
-        Self { store, failure, lock_deadline, pending_snapshot }
+        Self {
+            store,
+            failure: OnceLock::new(),
+            lock_deadline: Mutex::default(),
+            pending_snapshot: Mutex::default(),
+        }
     }
 
     /// Records a failure of the job, and returns an error for the library.
@@ -48,7 +52,11 @@ impl Backend {
         if self.lock_deadline.lock().is_some_and(|deadline| SystemTime::now() > deadline) {
             self.fail(other("the lock on the backup repository expired"));
         }
-        self.failure().cloned().map_or(Ok(()), Err)
+
+        match self.failure() {
+            Some(error) => Err(error.clone()),
+            None => Ok(()),
+        }
     }
 
     /// Sets the time after which [`Backend::check`] fails.
@@ -95,8 +103,12 @@ impl Backend {
         if kind != FileType::Config {
             return self.store.list(kind.dirname());
         }
-        let config = self.store.read(kind.dirname(), None)?;
-        Ok(config.map(|data| (Id::default(), data.len() as u64)).into_iter().collect())
+
+        // The config is a single file, which has no ID.
+        match self.store.read(kind.dirname(), None)? {
+            Some(data) => Ok(vec![(Id::default(), data.len() as u64)]),
+            None => Ok(Vec::new()),
+        }
     }
 }
 
@@ -139,6 +151,7 @@ impl WriteBackend for Backend {
         _: bool,
         content: BytesList,
     ) -> RusticResult<()> {
+        // The snapshot is withheld until it has been checked for omitted files.
         if kind == FileType::Snapshot {
             *self.pending_snapshot.lock() = Some((*id, content));
             return Ok(());
@@ -153,7 +166,8 @@ impl WriteBackend for Backend {
 }
 
 fn path(kind: FileType, id: &Id) -> String {
-    let (dir, id) = (kind.dirname(), id.to_hex());
+    let dir = kind.dirname();
+    let id = id.to_hex();
     let name = id.as_str();
     match kind {
         FileType::Config => dir.to_owned(),

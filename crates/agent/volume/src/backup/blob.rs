@@ -31,12 +31,18 @@ impl Blob {
         let entry = index.get_index_entry(id);
         let id: rustic_core::BlobId = (*id).into();
         let entry = entry.map_err(|_| corrupt(format_args!("blob {id} is not in the index")))?;
-        let (offset, length) = (u64::from(entry.location.offset), entry.location.length);
+
+        let length = entry.location.length;
         let uncompressed = entry.location.uncompressed_length;
-        let size = uncompressed.map_or(length.saturating_sub(cipher::OVERHEAD), u32::from).into();
+        let size = match uncompressed {
+            Some(size) => u64::from(size.get()),
+            None => u64::from(length.saturating_sub(cipher::OVERHEAD)),
+        };
         if length < cipher::OVERHEAD || size > MAX_READ_SIZE {
             return Err(corrupt(format_args!("blob {id} has an invalid size")));
         }
+
+        let offset = u64::from(entry.location.offset);
         let range = offset..offset + u64::from(length);
         Ok(Self { id: *id, pack: *entry.pack, range, size, is_compressed: uncompressed.is_some() })
     }
@@ -48,17 +54,21 @@ impl Blob {
 
     /// Returns the verified plaintext. `data` is the part of the pack that starts at `offset`.
     pub fn decode(&self, cipher: &Cipher, data: &[u8], offset: u64) -> Result<Vec<u8>> {
-        let data =
-            data.get((self.range.start - offset) as usize..(self.range.end - offset) as usize);
-        let mut plaintext = data.and_then(|data| cipher.decrypt(data));
-        if self.is_compressed {
-            let decompress = |data: Vec<u8>| zstd::bulk::decompress(&data, self.size as usize).ok();
-            plaintext = plaintext.and_then(decompress);
-        }
-        let is_valid =
-            |data: &Vec<u8>| data.len() as u64 == self.size && cipher::hash(data) == self.id;
-        plaintext.filter(is_valid).ok_or_else(|| {
+        self.try_decode(cipher, data, offset).ok_or_else(|| {
             corrupt(format_args!("blob {} in pack {} failed verification", self.id, self.pack))
         })
+    }
+
+    fn try_decode(&self, cipher: &Cipher, data: &[u8], offset: u64) -> Option<Vec<u8>> {
+        let start = (self.range.start - offset) as usize;
+        let end = (self.range.end - offset) as usize;
+
+        let mut plaintext = cipher.decrypt(data.get(start..end)?)?;
+        if self.is_compressed {
+            plaintext = zstd::bulk::decompress(&plaintext, self.size as usize).ok()?;
+        }
+
+        let is_valid = plaintext.len() as u64 == self.size && cipher::hash(&plaintext) == self.id;
+        is_valid.then_some(plaintext)
     }
 }

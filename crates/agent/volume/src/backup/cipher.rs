@@ -28,7 +28,8 @@ impl Cipher {
     pub fn encrypt(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
         let nonce = random_bytes::<NONCE_LEN>()?;
         let ciphertext = self.0.encrypt(&Nonce::from(nonce), plaintext);
-        Ok([&nonce[..], &ciphertext.map_err(|_| other("encryption failed"))?].concat())
+        let ciphertext = ciphertext.map_err(|_| other("encryption failed"))?;
+        Ok([&nonce[..], &ciphertext].concat())
     }
 
     /// Decrypts data. Returns `None` if it was modified or encrypted with another key.

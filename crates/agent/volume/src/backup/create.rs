@@ -25,18 +25,22 @@ pub fn create(
 ) -> Result<Snapshot> {
     let (files, handle) = repository::open(repository)?;
     let backend = &files.backend;
+
     let mut snapshot = SnapshotFile { hostname, ..SnapshotFile::default() };
     if !consistency.is_empty() {
         snapshot.tags.add(format!("{CONSISTENCY_TAG}{consistency}"));
     }
+
     let mut options = BackupOptions::default();
     // Read every file. A write through a memory mapping can leave the size and timestamps unchanged.
     options.parent_opts.force = true;
+
     with_lock(&files, Mode::Shared, || {
         let source = Source::new(dir, backend.clone(), control)?;
         let handle = backend.convert("read the index", handle.to_indexed_ids())?;
         let snapshot = handle.archive(&options, &source, snapshot, &[dir.to_owned()]);
         let snapshot = backend.convert("store the files", snapshot)?;
+
         let index = backend.convert("read the index", handle.drop_index().to_indexed())?;
         check_complete(&files, &index, &snapshot, source.entry_count())?;
         backend.commit_snapshot()?;
@@ -56,8 +60,12 @@ fn check_complete(
     Trees::new(files, index).walk(snapshot.tree, Path::new("/"), |step| {
         let Step::Entry(_, node) = step else { return Ok(()) };
         count += 1;
-        node.content.iter().flatten().try_for_each(|id| Blob::find(index, id).map(drop))
+        for id in node.content.iter().flatten() {
+            Blob::find(index, id)?;
+        }
+        Ok(())
     })?;
+
     if count != expected {
         return Err(other(format_args!("the backup contains {count} files instead of {expected}")));
     }

@@ -20,8 +20,10 @@ pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
     let policy = keep_options(retention)?;
     let (files, handle) = repository::open(repository)?;
     let backend = &files.backend;
+
     with_lock(&files, Mode::Exclusive, || {
         backend.store.remove_incomplete()?;
+
         let expired = expired_ids(&policy, snapshot::read_all(&files, &handle)?, &Zoned::now());
         let expired = backend.convert("apply the retention policy", expired)?;
         backend.convert("delete snapshots", handle.delete_snapshots(&expired))?;
@@ -46,39 +48,51 @@ fn keep_options(retention: Retention) -> Result<KeepOptions> {
     if [last, hourly, daily, weekly, monthly, yearly] == [0; 6] {
         return Err(other("invalid retention policy: it must keep at least one backup"));
     }
-    let count = |count: u32| (count > 0).then(|| i32::try_from(count).unwrap_or(i32::MAX));
+
     Ok(KeepOptions::default()
-        .keep_last(count(last))
-        .keep_hourly(count(hourly))
-        .keep_daily(count(daily))
-        .keep_weekly(count(weekly))
-        .keep_monthly(count(monthly))
-        .keep_yearly(count(yearly)))
+        .keep_last(keep_count(last))
+        .keep_hourly(keep_count(hourly))
+        .keep_daily(keep_count(daily))
+        .keep_weekly(keep_count(weekly))
+        .keep_monthly(keep_count(monthly))
+        .keep_yearly(keep_count(yearly)))
+}
+
+/// Converts a count for the library. Zero disables the rule.
+fn keep_count(count: u32) -> Option<i32> {
+    (count > 0).then(|| i32::try_from(count).unwrap_or(i32::MAX))
 }
 
 fn prune(files: &Files, handle: &Handle) -> Result<()> {
     check_distinct_ids(files, handle)?;
+
     // The exclusive lock replaces the library's grace period for concurrent backups.
     let options = PruneOptions::default()
         .instant_delete(true)
         .fast_repack(true)
         .max_repack(LimitOption::Unlimited);
+
     let plan = files.backend.convert("find the unused data", handle.prune_plan(&options))?;
     files.backend.convert("delete the unused data", handle.prune(&options, plan))
 }
 
 /// Fails if a data blob has the ID of a tree. The library would delete one of them as a duplicate.
 fn check_distinct_ids(files: &Files, handle: &Handle) -> Result<()> {
-    let (mut trees, mut data) = (HashSet::<BlobId>::new(), Vec::new());
+    let mut trees = HashSet::<BlobId>::new();
+    let mut data = Vec::new();
+
     for file in files.backend.convert("read the index", handle.stream_files::<IndexFile>())? {
         let (_, file) = files.backend.convert("read the index", file)?;
         for blob in file.packs.iter().flat_map(|pack| &pack.blobs) {
             match blob.tpe {
-                BlobType::Tree => trees.extend([blob.id]),
+                BlobType::Tree => {
+                    trees.insert(blob.id);
+                }
                 BlobType::Data => data.push(blob.id),
             }
         }
     }
+
     let Some(id) = data.iter().find(|id| trees.contains(id)) else { return Ok(()) };
     let message = format!(
         "cannot delete unused backup data because blob {id} is both a file and a directory: \

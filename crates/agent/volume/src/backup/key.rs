@@ -18,14 +18,18 @@ const MAX_KEYS: usize = 20;
 
 /// Returns the master key, or `None` if no key file matches the password.
 pub fn find(backend: &Backend, password: &str) -> Result<Option<MasterKey>> {
+    // An invalid key file is an error only if no other one matches.
     let mut result = Ok(None);
     for (id, _) in backend.files(FileType::Key)?.into_iter().take(MAX_KEYS) {
         let data = backend.read(FileType::Key, &id, None)?;
-        let file = serde_json::from_slice(&data).ok().filter(is_supported);
-        let Some(file) = file.filter(|_| hash(&data) == id) else {
-            result = Err(corrupt(format_args!("invalid key file {id}")));
-            continue;
+        let file = match serde_json::from_slice::<KeyFile>(&data) {
+            Ok(file) if is_supported(&file) && hash(&data) == id => file,
+            _ => {
+                result = Err(corrupt(format_args!("invalid key file {id}")));
+                continue;
+            }
         };
+
         if let Some(json) = derive(&file, password)?.decrypt(&file.data) {
             return serde_json::from_slice(&json).map_err(|_| corrupt("invalid master key"));
         }
@@ -35,7 +39,8 @@ pub fn find(backend: &Backend, password: &str) -> Result<Option<MasterKey>> {
 
 /// Generates a master key and stores it in a new key file.
 pub fn create(backend: &Backend, password: &str) -> Result<MasterKey> {
-    let (key, (n, r, p)) = (MasterKey::new(), SCRYPT_PARAMS);
+    let key = MasterKey::new();
+    let (n, r, p) = SCRYPT_PARAMS;
     let mut file = KeyFile {
         hostname: None,
         username: None,
@@ -47,12 +52,15 @@ pub fn create(backend: &Backend, password: &str) -> Result<MasterKey> {
         data: Vec::new(),
         salt: random_bytes::<64>()?.into(),
     };
-    file.data = derive(&file, password)?.encrypt(&serde_json::to_vec(&key).map_err(other)?)?;
+    let cipher = derive(&file, password)?;
+    file.data = cipher.encrypt(&serde_json::to_vec(&key).map_err(other)?)?;
+
     let data = serde_json::to_vec(&file).map_err(other)?;
     backend.write(FileType::Key, &hash(&data), data.into())?;
     Ok(key)
 }
 
+/// Returns whether deriving the key takes a bounded amount of memory and time.
 fn is_supported(file: &KeyFile) -> bool {
     file.n.is_power_of_two()
         && file.n.saturating_mul(file.r) <= MAX_SCRYPT_BLOCKS

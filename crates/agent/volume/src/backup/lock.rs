@@ -61,10 +61,16 @@ impl Lock {
     /// Returns whether the owner has exited, from the point of view of the owner of `own`.
     fn is_stale(&self, own: &Self) -> bool {
         let max_age = if self.username == USERNAME { STALE_AGE } else { RESTIC_STALE_AGE };
-        let has_exited = |pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH);
-        own.time.duration_since(self.time) > max_age
-            || self.hostname == own.hostname
-                && Pid::from_raw(self.pid.max(0)).is_some_and(has_exited)
+        if own.time.duration_since(self.time) > max_age {
+            return true;
+        }
+
+        // The process can be looked up only on its own host.
+        if self.hostname != own.hostname {
+            return false;
+        }
+        let Some(pid) = Pid::from_raw(self.pid.max(0)) else { return false };
+        test_kill_process(pid) == Err(rustix::io::Errno::SRCH)
     }
 }
 
@@ -73,14 +79,18 @@ pub fn with_lock<T>(files: &Files, mode: Mode, work: impl FnOnce() -> Result<T>)
     let mut id = write(files, mode)?;
     let result = check_conflicts(files, mode, id).and_then(|()| {
         std::thread::scope(|scope| {
+            // Dropping the sender after `work` ends the thread.
             let (_running, finished) = mpsc::channel();
             let id = &mut id;
             scope.spawn(move || refresh(files, mode, id, &finished));
             work()
         })
     });
-    // A remaining lock becomes stale, so it is not worth waiting for another timeout or failing the job.
-    if !result.as_ref().is_err_and(|error| error.kind == ErrorKind::Unreachable) {
+
+    // Skip the removal if the storage is unreachable, and ignore its failure. A remaining lock
+    // becomes stale, so it is not worth waiting for another timeout or failing the job.
+    let is_unreachable = result.as_ref().is_err_and(|error| error.kind == ErrorKind::Unreachable);
+    if !is_unreachable {
         let _ = files.backend.store.remove(&path(id));
     }
     result
@@ -90,7 +100,8 @@ pub fn with_lock<T>(files: &Files, mode: Mode, work: impl FnOnce() -> Result<T>)
 fn refresh(files: &Files, mode: Mode, id: &mut Id, finished: &Receiver<()>) {
     while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         if let Ok(new_id) = write(files, mode) {
-            let _ = files.backend.store.remove(&path(std::mem::replace(id, new_id)));
+            let _ = files.backend.store.remove(&path(*id));
+            *id = new_id;
         }
     }
 }
@@ -98,16 +109,20 @@ fn refresh(files: &Files, mode: Mode, id: &mut Id, finished: &Receiver<()>) {
 fn write(files: &Files, mode: Mode) -> Result<Id> {
     let deadline = SystemTime::now() + LEASE;
     files.backend.check()?;
+
     let data = files.cipher.encrypt(&serde_json::to_vec(&Lock::new(mode)).map_err(other)?)?;
     let id = hash(&data);
     files.backend.store.write(&path(id), vec![data.into()])?;
+
     files.backend.set_lock_deadline(deadline);
     Ok(id)
 }
 
 /// Removes stale locks, and fails if another one conflicts with `mode`.
 fn check_conflicts(files: &Files, mode: Mode, own_id: Id) -> Result<()> {
-    let (store, own) = (&files.backend.store, Lock::new(mode));
+    let store = &files.backend.store;
+    let own = Lock::new(mode);
+
     // The second pass finds a lock that was replaced between the list and the read.
     let mut checked = vec![own_id];
     for _ in 0..2 {
@@ -117,6 +132,7 @@ fn check_conflicts(files: &Files, mode: Mode, own_id: Id) -> Result<()> {
                 continue;
             }
             checked.push(id);
+
             let Some(lock) = read(files, id)? else { continue };
             if lock.is_stale(&own) {
                 store.remove(&path(id))?;
@@ -133,12 +149,18 @@ fn check_conflicts(files: &Files, mode: Mode, own_id: Id) -> Result<()> {
 
 fn read(files: &Files, id: Id) -> Result<Option<Lock>> {
     let Some(data) = files.backend.store.read(&path(id), None)? else { return Ok(None) };
-    let json = files.cipher.decrypt(&data).and_then(|data| match data.split_first() {
-        Some((&COMPRESSED, rest)) => zstd::bulk::decompress(rest, MAX_LOCK_SIZE).ok(),
-        _ => Some(data),
-    });
-    let lock = json.and_then(|json| serde_json::from_slice(&json).ok());
-    lock.map(Some).ok_or_else(|| corrupt(format_args!("invalid lock file {}", path(id))))
+    match decode(files, &data) {
+        Some(lock) => Ok(Some(lock)),
+        None => Err(corrupt(format_args!("invalid lock file {}", path(id)))),
+    }
+}
+
+fn decode(files: &Files, data: &[u8]) -> Option<Lock> {
+    let mut json = files.cipher.decrypt(data)?;
+    if let Some((&COMPRESSED, rest)) = json.split_first() {
+        json = zstd::bulk::decompress(rest, MAX_LOCK_SIZE).ok()?;
+    }
+    serde_json::from_slice(&json).ok()
 }
 
 fn path(id: Id) -> String {

@@ -48,11 +48,10 @@ pub fn read(path: &Path, stat: &fs::Metadata) -> io::Result<Node> {
         FileType::Socket => (NodeType::Socket, GO_SOCKET),
         FileType::Unknown => return Err(io::Error::other("unknown file type")),
     };
-    let special_bits = SPECIAL_BITS.iter().filter(|(linux, _)| stat.mode() & linux != 0);
-    let mode = special_bits.fold(stat.mode() & PERMISSION_BITS, |mode, (_, go)| mode | go);
+
     let mtime = Timestamp::new(stat.mtime(), stat.mtime_nsec() as i32).map_err(io::Error::other)?;
     let mut meta = Metadata {
-        mode: Some(mode | type_bits),
+        mode: Some(to_go_permissions(stat.mode()) | type_bits),
         mtime: Some(mtime),
         atime: Some(mtime),
         ctime: Some(mtime),
@@ -62,45 +61,75 @@ pub fn read(path: &Path, stat: &fs::Metadata) -> io::Result<Node> {
         extended_attributes: serde_json::from_slice(&serde_json::to_vec(&read_xattrs(path)?)?)?,
         ..Metadata::default()
     };
+
+    // A restore recognizes hard links by these fields.
     if !stat.is_dir() && stat.nlink() > 1 {
-        (meta.device_id, meta.inode, meta.links) = (stat.dev(), stat.ino(), stat.nlink());
+        meta.device_id = stat.dev();
+        meta.inode = stat.ino();
+        meta.links = stat.nlink();
     }
+
     Ok(Node::new_node(path.file_name().unwrap_or_default(), node_type, meta))
+}
+
+fn to_go_permissions(linux_mode: u32) -> u32 {
+    let mut mode = linux_mode & PERMISSION_BITS;
+    for (linux_bit, go_bit) in SPECIAL_BITS {
+        if linux_mode & linux_bit != 0 {
+            mode |= go_bit;
+        }
+    }
+    mode
+}
+
+fn to_linux_permissions(go_mode: u32) -> u32 {
+    let mut mode = go_mode & PERMISSION_BITS;
+    for (linux_bit, go_bit) in SPECIAL_BITS {
+        if go_mode & go_bit != 0 {
+            mode |= linux_bit;
+        }
+    }
+    mode
 }
 
 fn read_xattrs(path: &Path) -> io::Result<Vec<Xattr>> {
     if matches!(rustix::fs::llistxattr_query(path), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(Vec::new());
     }
+
     let mut buffer = vec![0u8; MAX_XATTR_SIZE];
     let length = rustix::fs::llistxattr(path, &mut buffer[..])?;
     let names = String::from_utf8(buffer[..length].to_vec())
         .map_err(|_| io::Error::other("the name of an extended attribute is not valid UTF-8"))?;
     let mut names: Vec<&str> = names.split_terminator('\0').collect();
     names.sort_unstable();
-    let read = |name: &str| {
+
+    let mut xattrs = Vec::new();
+    for name in names {
         let length = rustix::fs::lgetxattr(path, name, &mut buffer[..])?;
-        Ok(Xattr { name: name.to_owned(), value: STANDARD.encode(&buffer[..length]) })
-    };
-    names.into_iter().map(read).collect()
+        xattrs.push(Xattr { name: name.to_owned(), value: STANDARD.encode(&buffer[..length]) });
+    }
+    Ok(xattrs)
 }
 
 /// Sets the metadata of the file that was created for `node`. Does not follow symbolic links.
 pub fn apply(path: &Path, node: &Node) -> io::Result<()> {
     let meta = &node.meta;
+
     // Must be first, because it clears the setuid bit and file capabilities.
     std::os::unix::fs::lchown(path, meta.uid, meta.gid)?;
+
     for xattr in &meta.extended_attributes {
         let value = xattr.value.as_deref().unwrap_or_default();
         rustix::fs::lsetxattr(path, xattr.name.as_str(), value, XattrFlags::empty())?;
     }
+
     if !node.is_symlink() {
         // restic omits a mode of 0.
-        let go_mode = meta.mode.unwrap_or(0);
-        let special_bits = SPECIAL_BITS.iter().filter(|(_, go)| go_mode & go != 0);
-        let mode = special_bits.fold(go_mode & PERMISSION_BITS, |mode, (linux, _)| mode | linux);
+        let mode = to_linux_permissions(meta.mode.unwrap_or(0));
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
     }
+
     let Some(mtime) = meta.mtime else { return Ok(()) };
     let times = Timestamps {
         last_access: to_timespec(meta.atime.unwrap_or(mtime)),

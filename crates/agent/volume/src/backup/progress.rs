@@ -28,6 +28,7 @@ impl Progress {
     pub fn add(&self, bytes: usize) {
         let (done_bytes, due_at) = &mut *self.state.lock();
         *done_bytes += bytes as u64;
+
         let now = Instant::now();
         if now >= *due_at {
             *due_at = now + INTERVAL;

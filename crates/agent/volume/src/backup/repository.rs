@@ -30,8 +30,8 @@ pub struct Files {
 
 /// Opens a repository. Fails if it does not exist.
 pub fn open(repository: &Repository) -> Result<(Files, Handle)> {
-    let not_found = || JobError::new(ErrorKind::NotFound, "the backup repository does not exist");
-    open_if_exists(repository)?.ok_or_else(not_found)
+    open_if_exists(repository)?
+        .ok_or_else(|| JobError::new(ErrorKind::NotFound, "the backup repository does not exist"))
 }
 
 /// Opens a repository. Returns `None` if it does not exist.
@@ -40,10 +40,12 @@ pub fn open_if_exists(repository: &Repository) -> Result<Option<(Files, Handle)>
     if !exists(&backend)? {
         return Ok(None);
     }
+
     let key = key::find(&backend, &repository.password)?.ok_or_else(|| {
         JobError::new(ErrorKind::WrongPassword, "wrong password for the backup repository")
     })?;
     let cipher = Cipher::new(&key.encrypt, &key.mac.k, &key.mac.r)?;
+
     let handle = new_handle(&backend)?.open(&Credentials::Masterkey(key));
     let handle = backend.convert("read the config file", handle)?;
     Ok(Some((Files { backend, cipher }, handle)))
@@ -54,6 +56,7 @@ pub fn prepare(repository: &Repository) -> Result<()> {
     if open_if_exists(repository)?.is_some() {
         return Ok(());
     }
+
     let backend = Arc::new(Backend::new(store::new(&repository.storage)?));
     // An interrupted attempt may have left a key. A second one for the same password would make the master key ambiguous.
     let key = match key::find(&backend, &repository.password)? {
@@ -68,6 +71,7 @@ fn exists(backend: &Backend) -> Result<bool> {
     if !backend.files(FileType::Config)?.is_empty() {
         return Ok(true);
     }
+
     // Unlike a read, a list request also distinguishes a missing bucket from a missing file.
     for kind in [FileType::Snapshot, FileType::Index, FileType::Pack] {
         if !backend.files(kind)?.is_empty() {
@@ -83,6 +87,7 @@ fn write_config(backend: &Arc<Backend>, key: MasterKey) -> Result<()> {
     config.set_datapack_size = PACK_SIZE.parse().ok();
     config.set_datapack_growfactor = Some(0);
     config.set_treepack_growfactor = Some(0);
+
     let credentials = Credentials::Masterkey(key);
     let result = new_handle(backend)?.init(&credentials, &KeyOptions::default(), &config);
     backend.convert("create the config file", result).map(drop)

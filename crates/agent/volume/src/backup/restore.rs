@@ -32,6 +32,7 @@ pub fn restore(
     if fs::read_dir(destination).map_err(error)?.next().is_some() {
         return Err(other("the destination of the restore is not empty"));
     }
+
     let (files, handle) = repository::open(repository)?;
     let snapshot = snapshot::find(&files, &handle, id)?;
     let index = files.backend.convert("read the index", handle.to_indexed())?;
@@ -55,19 +56,29 @@ pub fn restore(
 /// Returns the number of bytes to download. Fails as soon as the files need more than `available` bytes of disk space, which
 /// also bounds the traversal of a snapshot whose trees refer to each other many times.
 fn measure(trees: &mut Trees<'_>, index: &Index, tree: TreeId, available: u64) -> Result<u64> {
-    let (mut total_bytes, mut disk_usage, mut links) = (0, 0, HashSet::new());
+    let mut total_bytes = 0;
+    let mut disk_usage = 0;
+    let mut links = HashSet::new();
+
     trees.walk(tree, Path::new("/"), |step| {
         let Step::Entry(_, node) = step else { return Ok(()) };
+
+        // The contents of a hard-linked file are counted once. Zeros become holes.
         let mut size = 0;
-        if link_key(node).is_none_or(|key| links.insert(key)) {
+        let is_first_link = link_key(node).is_none_or(|key| links.insert(key));
+        if is_first_link {
             for id in node.content.iter().flatten() {
                 let blob = Blob::find(index, id)?;
-                size += if blob.is_zero() { 0 } else { blob.size };
+                if !blob.is_zero() {
+                    size += blob.size;
+                }
             }
         }
         total_bytes += size;
-        disk_usage +=
-            ENTRY_SIZE + size.max(node.is_dir().into()).next_multiple_of(BLOCK_SIZE as u64);
+
+        // A directory takes at least one block.
+        let stored_size = if node.is_dir() { size.max(1) } else { size };
+        disk_usage += ENTRY_SIZE + stored_size.next_multiple_of(BLOCK_SIZE as u64);
         if disk_usage > available {
             let message = format!(
                 "insufficient disk space: the backup needs at least {} MB, and {} MB are available",
@@ -78,5 +89,6 @@ fn measure(trees: &mut Trees<'_>, index: &Index, tree: TreeId, available: u64) -
         }
         Ok(())
     })?;
+
     Ok(total_bytes)
 }

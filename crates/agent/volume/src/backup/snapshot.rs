@@ -27,21 +27,21 @@ pub fn read_all(files: &Files, handle: &Handle) -> Result<Vec<SnapshotFile>> {
 
 /// Reads the snapshot whose ID starts with `prefix`, or the latest one.
 pub fn find(files: &Files, handle: &Handle, prefix: Option<&str>) -> Result<SnapshotFile> {
-    let not_found = |message: String| JobError::new(ErrorKind::NotFound, message);
     let Some(prefix) = prefix else {
         let latest = read_all(files, handle)?.pop();
-        return latest.ok_or_else(|| not_found("the repository contains no backups".into()));
+        return latest.ok_or_else(|| {
+            JobError::new(ErrorKind::NotFound, "the repository contains no backups")
+        });
     };
+
     let mut ids = files.backend.files(FileType::Snapshot)?;
     ids.retain(|(id, _)| id.to_hex().starts_with(prefix));
     match ids[..] {
-        [] => Err(not_found(format!("backup {prefix:?} not found"))),
+        [] => Err(JobError::new(ErrorKind::NotFound, format!("backup {prefix:?} not found"))),
         [(id, _)] => {
             let snapshot = handle.get_file::<SnapshotFile>(&id.into());
-            Ok(SnapshotFile {
-                id: id.into(),
-                ..files.backend.convert("read the snapshot", snapshot)?
-            })
+            let snapshot = files.backend.convert("read the snapshot", snapshot)?;
+            Ok(SnapshotFile { id: id.into(), ..snapshot })
         }
         _ => Err(other(format_args!("backup ID {prefix:?} is ambiguous"))),
     }

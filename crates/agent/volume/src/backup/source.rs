@@ -38,10 +38,17 @@ impl Source {
         let mut total_bytes = 0u64;
         for entry in Walk(vec![root.to_owned()]) {
             let (_, stat) = entry?;
-            total_bytes = total_bytes.saturating_add(if stat.is_file() { stat.len() } else { 0 });
+            if stat.is_file() {
+                total_bytes = total_bytes.saturating_add(stat.len());
+            }
         }
-        let (progress, entry_count) = (Progress::new(control, total_bytes), AtomicU64::new(0));
-        Ok(Self(Arc::new(State { root: root.to_owned(), backend, progress, entry_count })))
+
+        Ok(Self(Arc::new(State {
+            root: root.to_owned(),
+            backend,
+            progress: Progress::new(control, total_bytes),
+            entry_count: AtomicU64::new(0),
+        })))
     }
 
     /// Returns the number of entries that were passed to the library, including the root.
@@ -56,11 +63,13 @@ impl Source {
             let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
             let file = File::options().read(true).custom_flags(flags).open(path)?;
             stat = file.metadata()?;
+
             let contents =
                 Contents { file: file.take(stat.len()), path: path.into(), source: self.clone() };
-            open =
-                Some(BufReader::with_capacity(stat.len().min(READ_BUFFER_SIZE) as usize, contents));
+            let buffer_size = stat.len().min(READ_BUFFER_SIZE) as usize;
+            open = Some(BufReader::with_capacity(buffer_size, contents));
         }
+
         let node = node::read(path, &stat)?;
         self.0.entry_count.fetch_add(1, Ordering::Relaxed);
         Ok(ReadSourceEntry { path: path.to_owned(), node, open })
@@ -76,12 +85,19 @@ impl ReadSource for Source {
     }
 
     fn entries(&self) -> Self::Iter {
-        let (source, backend) = (self.clone(), self.0.backend.clone());
+        let source = self.clone();
+        let backend = self.0.backend.clone();
+
+        // The library would continue after an error, so the walk itself ends at the first one.
         let walk = Walk(vec![self.0.root.clone()]).take_while(move |_| backend.failure().is_none());
         Box::new(walk.filter_map(move |entry| {
-            let entry =
+            let opened =
                 entry.and_then(|(path, stat)| unless_deleted(&path, source.open(&path, stat)));
-            entry.map_err(|error| source.0.backend.fail(error)).transpose()
+            match opened {
+                Ok(Some(entry)) => Some(Ok(entry)),
+                Ok(None) => None,
+                Err(error) => Some(Err(source.0.backend.fail(error))),
+            }
         }))
     }
 }
@@ -117,11 +133,15 @@ impl Read for Contents {
 struct Walk(Vec<PathBuf>);
 
 impl Walk {
+    /// Returns the metadata of `path`, and queues its children if it is a directory.
     fn visit(&mut self, path: &Path) -> io::Result<fs::Metadata> {
         let stat = fs::symlink_metadata(path)?;
         if stat.is_dir() {
-            let names = fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.file_name()));
-            let mut names = names.collect::<io::Result<Vec<_>>>()?;
+            let mut names = Vec::new();
+            for entry in fs::read_dir(path)? {
+                names.push(entry?.file_name());
+            }
+
             names.sort_unstable();
             names.dedup();
             self.0.extend(names.into_iter().rev().map(|name| path.join(name)));
@@ -136,8 +156,10 @@ impl Iterator for Walk {
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let path = self.0.pop()?;
-            if let Some(result) = unless_deleted(&path, self.visit(&path)).transpose() {
-                return Some(result.map(|stat| (path, stat)));
+            match unless_deleted(&path, self.visit(&path)) {
+                Ok(Some(stat)) => return Some(Ok((path, stat))),
+                Ok(None) => {}
+                Err(error) => return Some(Err(error)),
             }
         }
     }
@@ -145,7 +167,8 @@ impl Iterator for Walk {
 
 fn unless_deleted<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>> {
     match result {
+        Ok(value) => Ok(Some(value)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some).map_err(|error| file_error("read", path, error)),
+        Err(error) => Err(file_error("read", path, error)),
     }
 }

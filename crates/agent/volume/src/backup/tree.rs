@@ -52,12 +52,14 @@ impl<'a> Trees<'a> {
     pub fn find_root(&mut self, snapshot: &SnapshotFile) -> Result<Root> {
         if let [path] = snapshot.paths.iter().collect::<Vec<_>>()[..] {
             let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+            // Try each suffix of the path, longest first.
             for start in 0..names.len() {
                 if let Some(root) = self.descend(snapshot.tree, &names[start..])? {
                     return Ok(root);
                 }
             }
         }
+
         Ok(Root { tree: snapshot.tree, node: None })
     }
 
@@ -82,13 +84,17 @@ impl<'a> Trees<'a> {
         base: &Path,
         mut visit: impl FnMut(Step<'_>) -> Result<()>,
     ) -> Result<()> {
+        // Each open directory: its path, its node (none for the root) and its remaining entries.
         let mut stack = vec![(base.to_owned(), None, self.read(tree)?.into_iter())];
         while let Some((dir, dir_node, entries)) = stack.last_mut() {
             let Some(node) = entries.next() else {
-                dir_node.as_ref().map(|node| visit(Step::Leave(dir, node))).transpose()?;
+                if let Some(dir_node) = dir_node {
+                    visit(Step::Leave(dir, dir_node))?;
+                }
                 stack.pop();
                 continue;
             };
+
             let path = child_path(dir, &node)?;
             visit(Step::Entry(&path, &node))?;
             if node.is_dir() {
@@ -96,6 +102,7 @@ impl<'a> Trees<'a> {
                 stack.push((path, Some(node), entries));
             }
         }
+
         Ok(())
     }
 
@@ -109,17 +116,24 @@ impl<'a> Trees<'a> {
 
     /// Returns a part of the pack that contains `blob`, and its offset.
     fn fetch(&mut self, blob: &Blob) -> Result<(Bytes, u64)> {
-        let read = |range| self.files.backend.read(FileType::Pack, &blob.pack, Some(range));
+        let backend = &self.files.backend;
         let offset = blob.range.start - blob.range.start % BLOCK_SIZE;
+
+        // A blob that crosses a block boundary is read separately and not cached.
         if blob.range.end > offset + BLOCK_SIZE {
-            return Ok((read(blob.range.clone())?, blob.range.start));
+            let data = backend.read(FileType::Pack, &blob.pack, Some(blob.range.clone()))?;
+            return Ok((data, blob.range.start));
         }
+
         if self.cache.len() >= MAX_CACHED_BLOCKS {
             self.cache.clear();
         }
         let block = match self.cache.entry((blob.pack, offset)) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(read(offset..offset + BLOCK_SIZE)?),
+            Entry::Vacant(entry) => {
+                let range = offset..offset + BLOCK_SIZE;
+                entry.insert(backend.read(FileType::Pack, &blob.pack, Some(range))?)
+            }
         };
         Ok((block.clone(), offset))
     }
@@ -133,6 +147,7 @@ fn subtree(node: &Node) -> Result<TreeId> {
 fn child_path(dir: &Path, node: &Node) -> Result<PathBuf> {
     let name = node.name();
     let bytes = name.as_bytes();
+
     if dir.as_os_str().len() + bytes.len() > 2 * libc::PATH_MAX as usize {
         return Err(corrupt("a path is too long"));
     }

@@ -70,6 +70,7 @@ impl<'a> Writer<'a> {
             Step::Entry(path, node) => (path, node),
             Step::Leave(path, node) => return self.queue_metadata(path, node),
         };
+
         let error = |error: io::Error| file_error("create", path, error);
         if let Some(key) = link_key(node) {
             if let Some(original) = self.links.get(&key) {
@@ -77,8 +78,10 @@ impl<'a> Writer<'a> {
             }
             self.links.insert(key, path.to_owned());
         }
+
         match create(path, node).map_err(error)? {
             Some(file) => self.queue_contents(&file, path, node)?,
+            // A directory gets its metadata when it is left, because its entries change its mtime.
             None if node.is_dir() => return Ok(()),
             None => {}
         }
@@ -86,7 +89,8 @@ impl<'a> Writer<'a> {
     }
 
     fn queue_contents(&mut self, file: &File, path: &Path, node: &Node) -> Result<()> {
-        let (path, mut offset) = (Arc::<Path>::from(path), 0);
+        let path = Arc::<Path>::from(path);
+        let mut offset = 0;
         for id in node.content.iter().flatten() {
             let blob = Blob::find(self.index, id)?;
             let size = blob.size;
@@ -96,6 +100,7 @@ impl<'a> Writer<'a> {
             }
             offset += size;
         }
+
         file.set_len(offset).map_err(|error| file_error("write", &path, error))
     }
 
@@ -112,26 +117,20 @@ impl<'a> Writer<'a> {
     pub fn flush(&mut self) -> Result<()> {
         let mut chunks = std::mem::take(&mut self.chunks);
         chunks.sort_unstable_by_key(|chunk| (chunk.blob.pack, chunk.blob.range.start));
-        let (remaining, files, progress) = (Mutex::new(&chunks[..]), self.files, &self.progress);
-        let work = || {
-            while let Some(request) =
-                next_request(&remaining).filter(|_| files.backend.failure().is_none())
-            {
-                if let Err(error) = write_chunks(files, request, progress) {
-                    files.backend.fail(error);
-                }
-            }
-        };
+
+        let remaining = Mutex::new(&chunks[..]);
         std::thread::scope(|scope| {
             for _ in 0..THREADS {
-                scope.spawn(work);
+                scope.spawn(|| write_remaining(self.files, &remaining, &self.progress));
             }
         });
-        files.backend.check()?;
-        self.nodes.drain(..).try_for_each(|(path, node)| {
+        self.files.backend.check()?;
+
+        for (path, node) in self.nodes.drain(..) {
             node::apply(&path, &node)
-                .map_err(|error| file_error("set the metadata of", &path, error))
-        })
+                .map_err(|error| file_error("set the metadata of", &path, error))?;
+        }
+        Ok(())
     }
 }
 
@@ -158,17 +157,34 @@ fn create(path: &Path, node: &Node) -> io::Result<Option<File>> {
     Ok(None)
 }
 
+/// Takes requests from `remaining` until none is left or the job has failed.
+fn write_remaining(files: &Files, remaining: &Mutex<&[Chunk]>, progress: &Progress) {
+    while let Some(request) = next_request(remaining)
+        && files.backend.failure().is_none()
+    {
+        if let Err(error) = write_chunks(files, request, progress) {
+            files.backend.fail(error);
+        }
+    }
+}
+
 /// Removes the leading chunks that one request can return.
 fn next_request<'a>(remaining: &Mutex<&'a [Chunk]>) -> Option<&'a [Chunk]> {
     let mut remaining = remaining.lock();
     let first = &remaining.first()?.blob;
-    let is_adjacent = |pair: &&[Chunk]| {
-        let (previous, next) = (&pair[0].blob, &pair[1].blob);
-        next.pack == first.pack
+
+    let mut count = 1;
+    while let Some(Chunk { blob: next, .. }) = remaining.get(count) {
+        let previous = &remaining[count - 1].blob;
+        let fits = next.pack == first.pack
             && next.range.start <= previous.range.end + MAX_GAP
-            && next.range.end <= first.range.start + MAX_REQUEST_SIZE
-    };
-    let count = 1 + remaining.windows(2).take_while(is_adjacent).count();
+            && next.range.end <= first.range.start + MAX_REQUEST_SIZE;
+        if !fits {
+            break;
+        }
+        count += 1;
+    }
+
     remaining.split_off(..count)
 }
 
@@ -177,6 +193,7 @@ fn write_chunks(files: &Files, chunks: &[Chunk], progress: &Progress) -> Result<
     let start = first.range.start;
     let end = chunks.iter().map(|chunk| chunk.blob.range.end).fold(start, u64::max);
     let data = files.backend.read_exact(rustic_core::FileType::Pack, &first.pack, start..end)?;
+
     for Chunk { blob, path, offset } in chunks {
         let plaintext = blob.decode(&files.cipher, &data, start)?;
         write_sparse(path, *offset, &plaintext)
@@ -189,17 +206,21 @@ fn write_chunks(files: &Files, chunks: &[Chunk], progress: &Progress) -> Result<
 /// Writes `data` at `offset`, except for the blocks of the file in which it has only zeros.
 fn write_sparse(path: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
     let file = File::options().write(true).custom_flags(libc::O_NOFOLLOW).open(path)?;
-    let write =
-        |start: usize, end: usize| file.write_all_at(&data[start..end], offset + start as u64);
-    let (mut unwritten, mut position) = (0, 0);
+
+    // `data[unwritten..position]` is the current run of blocks with data.
+    let mut unwritten = 0;
+    let mut position = 0;
     while position < data.len() {
         let block_offset = (offset + position as u64) as usize % BLOCK_SIZE;
         let end = data.len().min(position + BLOCK_SIZE - block_offset);
-        if data[position..end] == [0; BLOCK_SIZE][..end - position] {
-            write(unwritten, position)?;
+
+        let is_zero = data[position..end] == [0; BLOCK_SIZE][..end - position];
+        if is_zero {
+            file.write_all_at(&data[unwritten..position], offset + unwritten as u64)?;
             unwritten = end;
         }
         position = end;
     }
-    write(unwritten, position)
+
+    file.write_all_at(&data[unwritten..], offset + unwritten as u64)
 }

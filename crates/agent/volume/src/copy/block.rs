@@ -24,7 +24,8 @@ pub fn hash(data: &[u8]) -> Hash {
 
 /// Reads an extent that fits in `buffer`. The result is shorter if the file ends within the extent.
 pub fn read<'a>(file: &File, extent: Extent, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
-    let (len, mut filled) = (extent.size() as usize, 0);
+    let len = extent.size() as usize;
+    let mut filled = 0;
     while filled < len {
         match file.read_at(&mut buffer[filled..len], extent.start + filled as u64)? {
             0 => break,

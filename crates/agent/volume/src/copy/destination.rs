@@ -40,7 +40,10 @@ impl Slot {
 
     /// Opens the file for reading and writing. Must be called before the next entry is applied.
     pub fn open(&mut self, root: &Root) -> Result<File> {
-        self.created.take().map_or_else(|| root.open(&self.path, OFlags::RDWR).map(File::from), Ok)
+        match self.created.take() {
+            Some(file) => Ok(file),
+            None => Ok(root.open(&self.path, OFlags::RDWR)?.into()),
+        }
     }
 }
 
@@ -69,8 +72,14 @@ impl<'a> Destination<'a> {
     pub fn new(root: &'a Root, is_live: bool) -> Result<Self> {
         let fd = root.open(Path::new(""), DIRECTORY)?;
         let stack = vec![Level { fd, path: PathBuf::new(), first_name: 0 }];
-        let (hasher, reused_links) = (RandomState::new(), HashSet::new());
-        Ok(Self { root, is_live, stack, names: Vec::new(), hasher, reused_links })
+        Ok(Self {
+            root,
+            is_live,
+            stack,
+            names: Vec::new(),
+            hasher: RandomState::new(),
+            reused_links: HashSet::new(),
+        })
     }
 
     /// Returns whether the root directory was left.
@@ -83,11 +92,13 @@ impl<'a> Destination<'a> {
         let name = root::parse_name(&entry.name)?;
         let level = self.stack.last().ok_or(Error::Protocol("entry outside of the root"))?;
         let path = root::join(&level.path, name, self.stack.len())?;
+
         if self.names.len() >= MAX_OPEN_ENTRIES {
             let unit = "entries per directory";
             return Err(Error::Limit { path, limit: MAX_OPEN_ENTRIES, unit });
         }
         self.names.push(self.hasher.hash_one(name));
+
         let place = Place::new(self.root, level.fd.as_fd(), name, path)?;
         match entry.kind.as_ref().ok_or(Error::Protocol("unknown file type"))? {
             Kind::Directory(()) => {
@@ -106,6 +117,7 @@ impl<'a> Destination<'a> {
                 result => result?,
             },
         }
+
         Ok(None)
     }
 
@@ -114,6 +126,7 @@ impl<'a> Destination<'a> {
         let level = self.stack.pop().ok_or(Error::Protocol("entry outside of the root"))?;
         let names = &mut self.names[level.first_name..];
         names.sort_unstable();
+
         for entry in Dir::read_from(&level.fd).context("list", &level.path)? {
             let entry = entry.context("list", &level.path)?;
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
@@ -122,6 +135,7 @@ impl<'a> Destination<'a> {
                 Place::new(self.root, level.fd.as_fd(), name, level.path.join(name))?.clear()?;
             }
         }
+
         self.names.truncate(level.first_name);
         metadata::apply(Inode::Open(level.fd.as_fd()), metadata, &level.path)
     }
@@ -149,6 +163,7 @@ impl<'a> Place<'a> {
         self.existing.as_ref().filter(|stat| file_type(stat) == expected)
     }
 
+    /// Removes whatever the name refers to.
     fn clear(&self) -> Result<()> {
         match self.existing.as_ref().map(file_type) {
             None => Ok(()),
@@ -174,6 +189,7 @@ impl<'a> Place<'a> {
         {
             return Ok(Slot { path: self.path, stat, created: None });
         }
+
         self.clear()?;
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let fd = fs::openat(self.dir, self.name, flags, PRIVATE).context("create", &self.path)?;
@@ -186,12 +202,12 @@ impl<'a> Place<'a> {
         if matches!(kind, FileType::RegularFile | FileType::Directory | FileType::Unknown) {
             return Err(Error::Protocol("unknown file type"));
         }
-        let is_equal = |stat: &Statx| match kind {
-            FileType::Symlink => fs::readlinkat(self.dir, self.name, Vec::new())
-                .is_ok_and(|target| target.as_bytes() == special.target),
-            _ => fs::makedev(stat.stx_rdev_major, stat.stx_rdev_minor) == special.device,
+
+        let is_reused = match self.existing(kind) {
+            Some(stat) => self.is_same_special(stat, special) && reuse(stat, reused_links),
+            None => false,
         };
-        if !self.existing(kind).is_some_and(|stat| is_equal(stat) && reuse(stat, reused_links)) {
+        if !is_reused {
             self.clear()?;
             let result = match kind {
                 FileType::Symlink => fs::symlinkat(special.target.as_slice(), self.dir, self.name),
@@ -199,20 +215,35 @@ impl<'a> Place<'a> {
             };
             result.context("create", &self.path)?;
         }
+
         metadata::apply(Inode::Path(&self.root.absolute(&self.path)), &special.metadata, &self.path)
     }
 
+    /// Returns whether the existing inode has the link target or the device number of `special`.
+    fn is_same_special(&self, existing: &Statx, special: &Special) -> bool {
+        if file_type(existing) == FileType::Symlink {
+            let target = fs::readlinkat(self.dir, self.name, Vec::new());
+            target.is_ok_and(|target| target.as_bytes() == special.target)
+        } else {
+            fs::makedev(existing.stx_rdev_major, existing.stx_rdev_minor) == special.device
+        }
+    }
+
+    /// Links the name to `target`, an untrusted path that is relative to the root.
     fn hard_link(&self, target: &[u8]) -> Result<()> {
         let mut components = target.split(|&byte| byte == b'/').map(root::parse_name);
         let name = components.next_back().transpose()?.unwrap_or_default();
-        let dir = self.root.open(&components.collect::<Result<PathBuf>>()?, DIRECTORY)?;
+        let parent: PathBuf = components.collect::<Result<_>>()?;
+        let dir = self.root.open(&parent, DIRECTORY)?;
         let stat = metadata::stat(&dir, name).context("link", &self.path)?;
+
         if file_type(&stat) == FileType::Directory {
             return Err(Error::Modified(self.path.clone()));
         }
         if self.existing.is_some_and(|existing| existing.stx_ino == stat.stx_ino) {
             return Ok(());
         }
+
         self.clear()?;
         fs::linkat(&dir, name, self.dir, self.name, AtFlags::empty()).context("link", &self.path)
     }

@@ -47,10 +47,22 @@ impl Error {
 
     /// Returns whether the cause can be a file that was concurrently removed, replaced or leased.
     pub fn is_race(&self) -> bool {
-        use Errno as E;
-        let races =
-            [E::NOENT, E::NOTDIR, E::LOOP, E::INVAL, E::NXIO, E::ACCESS, E::AGAIN, E::STALE];
-        matches!(self, Self::Modified(_)) || self.errno().is_some_and(|e| races.contains(&e))
+        match self {
+            Self::Modified(_) => true,
+            _ => matches!(
+                self.errno(),
+                Some(
+                    Errno::NOENT
+                        | Errno::NOTDIR
+                        | Errno::LOOP
+                        | Errno::INVAL
+                        | Errno::NXIO
+                        | Errno::ACCESS
+                        | Errno::AGAIN
+                        | Errno::STALE
+                )
+            ),
+        }
     }
 
     fn errno(&self) -> Option<Errno> {
@@ -83,7 +95,11 @@ pub trait Context<T> {
 
 impl<T, E: Into<io::Error>> Context<T> for std::result::Result<T, E> {
     fn context(self, operation: &'static str, path: impl AsRef<Path>) -> Result<T> {
-        self.map_err(|e| Error::Io { operation, path: path.as_ref().into(), source: e.into() })
+        self.map_err(|error| Error::Io {
+            operation,
+            path: path.as_ref().into(),
+            source: error.into(),
+        })
     }
 }
 

@@ -54,27 +54,34 @@ pub fn read(inode: Inode<'_>, stat: &Statx, path: &Path) -> Result<Metadata> {
 /// Sets the attributes that differ, so that an unchanged inode is not written.
 pub fn apply(inode: Inode<'_>, metadata: &Metadata, path: &Path) -> Result<()> {
     let current = inode.stat().context("inspect", path)?;
-    // The kernel interprets the excluded values as "unchanged" or "now".
+
+    // The kernel interprets an ID of -1 as "unchanged", and some of these times as "now" or "omit".
     if FileType::from_raw_mode(metadata.mode) != file_type(&current)
         || [metadata.uid, metadata.gid].contains(&u32::MAX)
         || metadata.mtime_nanos >= 1_000_000_000
     {
         return Err(Error::Protocol("invalid file metadata"));
     }
+
     // The order matters: a new owner clears capabilities and the setuid bit, and an ACL changes the mode.
     let owner_differs = (current.stx_uid, current.stx_gid) != (metadata.uid, metadata.gid);
     if owner_differs {
         inode.set_owner(metadata.uid, metadata.gid).context("set the owner of", path)?;
     }
+
     let xattrs_differ = apply_xattrs(inode, &metadata.xattrs, path)?;
-    if (owner_differs || xattrs_differ || u32::from(current.stx_mode) != metadata.mode)
-        && file_type(&current) != FileType::Symlink
-    {
+
+    let mode_may_differ =
+        owner_differs || xattrs_differ || u32::from(current.stx_mode) != metadata.mode;
+    if mode_may_differ && file_type(&current) != FileType::Symlink {
         inode.set_mode(Mode::from_raw_mode(metadata.mode)).context("set the mode of", path)?;
     }
-    let (tv_sec, nanos) = (metadata.mtime_seconds, metadata.mtime_nanos);
-    if (current.stx_mtime.tv_sec, current.stx_mtime.tv_nsec) != (tv_sec, nanos) {
-        let mtime = Timespec { tv_sec, tv_nsec: nanos.into() };
+
+    if current.stx_mtime.tv_sec != metadata.mtime_seconds
+        || current.stx_mtime.tv_nsec != metadata.mtime_nanos
+    {
+        let mtime =
+            Timespec { tv_sec: metadata.mtime_seconds, tv_nsec: metadata.mtime_nanos.into() };
         inode.set_mtime(mtime).context("set the modification time of", path)?;
     }
     Ok(())
@@ -86,15 +93,19 @@ fn read_xattrs(inode: Inode<'_>, path: &Path) -> Result<Vec<Xattr>> {
     if matches!(inode.list_xattrs(&mut [0]), Ok(0) | Err(Errno::NOTSUP)) {
         return Ok(Vec::new());
     }
-    let (mut names, mut value) = ([0; XATTR_BUFFER_SIZE], [0; XATTR_BUFFER_SIZE]);
+
+    let mut names = [0; XATTR_BUFFER_SIZE];
+    let mut value = [0; XATTR_BUFFER_SIZE];
     let mut total_len = inode.list_xattrs(&mut names).context(OPERATION, path)?;
     let names = names[..total_len].split(|&byte| byte == 0);
+
     let mut xattrs = Vec::new();
     for name in names.filter(|name| !name.is_empty() && !XFS_ACL_ALIASES.contains(name)) {
         let len = match inode.get_xattr(name, &mut value) {
             Err(Errno::NODATA) => continue,
             result => result.context(OPERATION, path)?,
         };
+
         total_len += len;
         if total_len > MAX_XATTRS_LEN {
             let unit = "bytes of extended attributes per file";
@@ -115,6 +126,7 @@ fn apply_xattrs(inode: Inode<'_>, desired: &[Xattr], path: &Path) -> Result<bool
             changed = true;
         }
     }
+
     for xattr in desired.iter().filter(|xattr| !current.contains(xattr)) {
         inode.set_xattr(xattr).context("set an extended attribute of", path)?;
         changed = true;
@@ -168,7 +180,8 @@ impl Inode<'_> {
     }
 
     fn set_xattr(self, xattr: &Xattr) -> rustix::io::Result<()> {
-        let (name, flags) = (xattr.name.as_slice(), XattrFlags::empty());
+        let name = xattr.name.as_slice();
+        let flags = XattrFlags::empty();
         match self {
             Self::Open(fd) => fs::fsetxattr(fd, name, &xattr.value, flags),
             Self::Path(path) => fs::lsetxattr(path, name, &xattr.value, flags),

@@ -35,16 +35,15 @@ const UNEXPECTED: Error = Error::Protocol("unexpected request");
 pub fn run(root: &Root, min_free_bytes: u64, control: &Control) -> Result<()> {
     let mut connection = Connection::open()?;
     let present = walk::measure(root)?;
+
     let Request::Announce(source) = connection.receive()? else { return Err(UNEXPECTED) };
     if source.version != VERSION {
         return Err(Error::Version { actual: source.version, expected: VERSION });
     }
-    let space = Space::new(
-        root,
-        min_free_bytes,
-        Usage { bytes: source.bytes, inodes: source.inodes },
-        present,
-    )?;
+
+    let required = Usage { bytes: source.bytes, inodes: source.inodes };
+    let space = Space::new(root, min_free_bytes, required, present)?;
+
     let mut receiver = Receiver {
         root,
         control,
@@ -160,8 +159,10 @@ impl<'a> Receiver<'a> {
         self.space.reserve(PAGE_SIZE)?;
         let slot = self.destination()?.apply(entry)?;
         let (Some(slot), Some(Kind::File(stamp))) = (slot, &entry.kind) else { return Ok(()) };
+
         let stored = self.stamps.get(&slot.stat.stx_ino);
-        let status = if slot.is_reused() && stored.is_some_and(|stored| stored[..] == stamp[..]) {
+        let is_current = slot.is_reused() && stored.is_some_and(|stored| stored[..] == stamp[..]);
+        let status = if is_current {
             self.progress.advance(walk::allocated_bytes(&slot.stat));
             Status { is_current: true, ..Status::default() }
         } else {
@@ -170,13 +171,16 @@ impl<'a> Receiver<'a> {
         self.connection.respond(Response::Status(status))
     }
 
+    /// Queues a file for its contents, and returns the hashes of its first chunk.
     fn enqueue(&mut self, slot: Slot) -> Result<Status> {
         if self.files.len() >= FILE_WINDOW {
             return Err(Error::Protocol("too many files without contents"));
         }
+
         let is_reused = slot.is_reused();
         let mut file = QueuedFile::open(self.root, slot)?;
         self.stamps.remove(&file.inode);
+
         // A changing directory can list a file twice. The first transfer would invalidate the hashes for the second.
         if is_reused {
             for earlier in self.files.iter_mut().filter(|earlier| earlier.inode == file.inode) {
@@ -184,6 +188,7 @@ impl<'a> Receiver<'a> {
                 file.comparable_size = 0;
             }
         }
+
         let first_chunk = Extent { start: 0, end: file.comparable_size.min(CHUNK_SIZE) };
         let hashes = file.hashes(first_chunk, &mut self.buffer)?;
         self.progress.advance(first_chunk.size());
@@ -208,9 +213,12 @@ impl<'a> Receiver<'a> {
         if block::hash(data)[..] != header.hash[..] {
             return Err(Error::Protocol("file contents do not match their hash"));
         }
+
         self.space.reserve(extent.size())?;
         file.write(extent, data)?;
         self.has_unsynced_files = true;
+
+        // Bytes within the old size were counted when they were compared.
         if extent.start >= file.comparable_size {
             self.space.record_growth(extent.size());
             self.progress.advance(extent.size());
@@ -221,9 +229,11 @@ impl<'a> Receiver<'a> {
     fn close(&mut self, close: &Close) -> Result<()> {
         let file = self.files.pop_front().ok_or(UNEXPECTED)?;
         let Some(metadata) = &close.metadata else {
+            // The file has disappeared from the source, which must not happen in the final pass.
             let is_live = self.pass.as_ref().is_some_and(|(pass, _)| !pass.is_final);
             return if is_live { Ok(()) } else { Err(UNEXPECTED) };
         };
+
         file.finish(close.size, metadata)?;
         if let Ok(stamp) = Hash::try_from(close.stamp.as_slice())
             && self.stamps.len() < MAX_STAMPS
@@ -241,15 +251,18 @@ impl<'a> Receiver<'a> {
             return Err(Error::Protocol("incomplete pass"));
         }
         self.progress.complete();
-        let converges = converged && !self.has_converged;
-        if pass.is_final || converges || (converged && self.has_unsynced_files) {
+
+        // After convergence, keep the copy on disk, so that the final sync has little to write.
+        let is_first_convergence = converged && !self.has_converged;
+        if pass.is_final || is_first_convergence || (converged && self.has_unsynced_files) {
             rustix::fs::syncfs(self.root).context("sync", "")?;
             self.has_unsynced_files = false;
         }
-        if converges && !pass.is_final {
+        if is_first_convergence && !pass.is_final {
             self.has_converged = true;
             self.control.emit(&Event::Converged);
         }
+
         let ended = Response::Ended(pass.number);
         match self.connection.respond(ended).and_then(|()| self.connection.flush()) {
             // After the final pass, the copy is complete even if the sender is gone.

@@ -1,6 +1,6 @@
 //! A local copy whose files share their blocks with the source.
 
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{Mode, OFlags};
@@ -15,13 +15,17 @@ use super::source::{Item, Source, SourceFile};
 /// Clones a tree that is not changing. The result is not synced, because that would keep the containers frozen.
 pub fn run(from: &Root, to: &Root) -> Result<()> {
     probe(to)?;
-    let (mut source, mut destination) = (Source::new(from, false)?, Destination::new(to, false)?);
+
+    let mut source = Source::new(from, false)?;
+    let mut destination = Destination::new(to, false)?;
     while let Some(item) = source.next_item()? {
         match item {
             Item::Leave(metadata) => destination.leave(&metadata)?,
             Item::Entry(entry, path) => {
                 let Some(mut slot) = destination.apply(&entry)? else { continue };
-                let (original, copy) = (SourceFile::open(from, &path)?, slot.open(to)?);
+                let original = SourceFile::open(from, &path)?;
+                let copy = slot.open(to)?;
+
                 if slot.stat.stx_size > 0 {
                     copy.set_len(0).context("truncate", &path)?;
                 }
@@ -35,12 +39,17 @@ pub fn run(from: &Root, to: &Root) -> Result<()> {
 
 /// Fails if the filesystem has no reflinks, even if the source contains no regular file.
 fn probe(root: &Root) -> Result<()> {
+    let original = create_temp_file(root)?;
+    let copy = create_temp_file(root)?;
+    clone_file(original, copy, Path::new(""))
+}
+
+fn create_temp_file(root: &Root) -> Result<OwnedFd> {
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
-    let create = || match rustix::fs::openat(root, c".", flags, Mode::RUSR) {
+    match rustix::fs::openat(root, c".", flags, Mode::RUSR) {
         Err(errno @ Errno::NOTSUP) => Err(Error::NoReflinks(errno)),
         result => result.context("create a temporary file in", ""),
-    };
-    clone_file(create()?, create()?, Path::new(""))
+    }
 }
 
 fn clone_file(original: impl AsFd, copy: impl AsFd, path: &Path) -> Result<()> {

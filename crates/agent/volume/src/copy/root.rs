@@ -31,6 +31,7 @@ impl Root {
         let maximum = getrlimit(Resource::Nofile).maximum;
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
             .context("raise the limit of open files for", "")?;
+
         let fd = rustix::fs::open(path, DIRECTORY, Mode::empty()).context("open", "")?;
         Ok(Self { fd, path: path.into() })
     }

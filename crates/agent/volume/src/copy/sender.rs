@@ -55,15 +55,14 @@ struct Sender<'a> {
 impl Sender<'_> {
     fn transfer(&mut self) -> Result<()> {
         let walk::Usage { bytes, inodes } = walk::measure(self.root)?;
-        self.connection.send(Request::Announce(Announcement {
-            version: VERSION,
-            bytes,
-            inodes,
-        }))?;
+        let announcement = Announcement { version: VERSION, bytes, inodes };
+        self.connection.send(Request::Announce(announcement))?;
+
         match self.send_live_passes() {
             Ok(()) | Err(Error::Canceled) => {}
             Err(error) => return Err(error),
         }
+
         self.connection.set_live(false);
         self.send_tree(true)?;
         self.connection.end(self.pass, true)
@@ -73,12 +72,16 @@ impl Sender<'_> {
     fn send_live_passes(&mut self) -> Result<()> {
         self.connection.set_live(true);
         self.connection.idle(FIRST_SYNC_TIMEOUT, || !self.writeback.is_starting())?;
-        let (mut converged, mut previous_backlog) = (false, u64::MAX);
+
+        let mut converged = false;
+        let mut previous_backlog = u64::MAX;
+
         loop {
             let start = Instant::now();
             self.send_tree(false)?;
             converged |= has_converged(self.pass.number, self.backlog, previous_backlog);
             previous_backlog = self.backlog;
+
             self.connection.end(self.pass, converged)?;
             if converged {
                 self.connection.idle(MIN_PAUSE.max(start.elapsed() * PAUSE_FACTOR), || false)?;
@@ -90,8 +93,12 @@ impl Sender<'_> {
         self.pass = Pass { number: self.pass.number + 1, is_final };
         self.backlog = 0;
         self.connection.begin(self.pass)?;
+
+        // Entries run up to `FILE_WINDOW` files ahead of the contents, which hides the round trip
+        // for each file's status.
         let mut source = Source::new(self.root, !is_final)?;
-        let (mut files, mut file_count) = (VecDeque::<PathBuf>::new(), 0usize);
+        let mut files = VecDeque::<PathBuf>::new();
+        let mut file_count = 0usize;
         while let Some(item) = source.next_item()? {
             let (entry, path) = match item {
                 Item::Entry(entry, path) => (entry, path),
@@ -100,6 +107,7 @@ impl Sender<'_> {
                     continue;
                 }
             };
+
             let is_file = matches!(entry.kind, Some(Kind::File(_)));
             self.connection.send(Request::Entry(entry))?;
             if is_file {
@@ -109,13 +117,18 @@ impl Sender<'_> {
                     self.connection.flush()?;
                 }
             }
+
             if files.len() == FILE_WINDOW
                 && let Some(path) = files.pop_front()
             {
                 self.send_file(&path)?;
             }
         }
-        files.iter().try_for_each(|path| self.send_file(path))
+
+        for path in files {
+            self.send_file(&path)?;
+        }
+        Ok(())
     }
 
     /// Sends the differences of the oldest file whose entry was sent.
@@ -124,17 +137,23 @@ impl Sender<'_> {
         if status.is_current {
             return Ok(());
         }
+
         let source = match SourceFile::open(self.root, path) {
             Err(error) if !self.pass.is_final && error.is_race() => {
                 return self.connection.send(Request::Close(Close::default()));
             }
             result => result?,
         };
-        let (size, reliability) = (source.stat.stx_size, self.writeback.reliability(&source.stat));
+
+        let size = source.stat.stx_size;
+        let reliability = self.writeback.reliability(&source.stat);
         let sent = contents::send(&mut self.connection, &source, &status, &mut self.buffer)?;
         if self.pass.is_final {
             source.ensure_unmodified()?;
         }
+
+        // Without a stamp, the next pass reads the file again. If a sync would make the stamp
+        // reliable, another pass saves the final one from reading the whole file.
         let (stamp, backlog) = match reliability {
             Reliability::Reliable => (stamp::of(&source.stat).into(), sent),
             Reliability::AwaitingSync => (Vec::new(), walk::allocated_bytes(&source.stat)),

@@ -60,6 +60,7 @@ impl<'a> Source<'a> {
                     return Ok(Some(Item::Leave(metadata::read(Inode::Open(fd), &stat, &path)?)));
                 }
             };
+
             match self.describe(&path, &stat) {
                 Ok(kind) => {
                     let name = path.file_name().unwrap_or_default().as_bytes().into();
@@ -77,15 +78,21 @@ impl<'a> Source<'a> {
             FileType::RegularFile => Kind::File(stamp::of(stat).into()),
             _ => Kind::Special(self.read_special(path, stat)?),
         };
-        Ok(self.earlier_link(path, stat)?.map_or(kind, Kind::HardLink))
+
+        match self.earlier_link(path, stat)? {
+            Some(target) => Ok(Kind::HardLink(target)),
+            None => Ok(kind),
+        }
     }
 
     fn read_special(&self, path: &Path, stat: &Statx) -> Result<Special> {
         let absolute = self.root.absolute(path);
-        let mut target = Vec::new();
-        if file_type(stat) == FileType::Symlink {
-            target = rustix::fs::readlinkat(CWD, &absolute, target).context("read", path)?.into();
-        }
+        let target = if file_type(stat) == FileType::Symlink {
+            rustix::fs::readlinkat(CWD, &absolute, Vec::new()).context("read", path)?.into()
+        } else {
+            Vec::new()
+        };
+
         let metadata = metadata::read(Inode::Path(&absolute), stat, path)?;
         let device = rustix::fs::makedev(stat.stx_rdev_major, stat.stx_rdev_minor);
         Ok(Special { metadata, target, device })
@@ -96,6 +103,7 @@ impl<'a> Source<'a> {
         if stat.stx_nlink < 2 {
             return Ok(None);
         }
+
         let key = (stat.stx_dev_major, stat.stx_dev_minor, stat.stx_ino);
         if let Some((first, remaining)) = self.links.get_mut(&key) {
             let first = first.to_vec();
@@ -106,10 +114,14 @@ impl<'a> Source<'a> {
             }
             return Ok(Some(first));
         }
+
         self.link_table_size += path.as_os_str().len() + LINK_OVERHEAD;
         if self.link_table_size > MAX_LINK_TABLE_SIZE {
-            let (limit, unit) = (MAX_LINK_TABLE_SIZE >> 20, "MiB of memory for hard links");
-            return Err(Error::Limit { path: path.into(), limit, unit });
+            return Err(Error::Limit {
+                path: path.into(),
+                limit: MAX_LINK_TABLE_SIZE >> 20,
+                unit: "MiB of memory for hard links",
+            });
         }
         self.links.insert(key, (path.as_os_str().as_bytes().into(), stat.stx_nlink - 1));
         Ok(None)

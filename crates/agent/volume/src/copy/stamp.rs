@@ -62,8 +62,10 @@ impl Writeback {
         if ![EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC].contains(&filesystem) {
             return Ok(Self { synced_before, requests: None });
         }
+
         let (requests, received) = mpsc::sync_channel(0);
-        let (dir, result) = (root.open(Path::new(""), DIRECTORY)?, synced_before.clone());
+        let dir = root.open(Path::new(""), DIRECTORY)?;
+        let result = synced_before.clone();
         std::thread::spawn(move || sync_on_request(&dir, &received, &result));
         Ok(Self { synced_before, requests: Some(requests) })
     }
@@ -76,6 +78,7 @@ impl Writeback {
     /// Classifies the stamp of a file. Must be called before its contents are read.
     pub fn reliability(&self, stat: &Statx) -> Reliability {
         let changed_at = stat.stx_ctime.tv_sec;
+
         match &self.requests {
             Some(_) if changed_at < self.synced_before.load(Ordering::SeqCst) => {
                 Reliability::Reliable
@@ -90,14 +93,19 @@ impl Writeback {
     }
 }
 
+/// Syncs once at the start and then once per request, until the sender is dropped.
 fn sync_on_request(dir: &OwnedFd, requests: &Receiver<()>, synced_before: &AtomicI64) {
-    for () in std::iter::once(()).chain(requests) {
+    loop {
         let start = window_start();
         // After a failure the files are compared by contents.
         if rustix::fs::syncfs(dir).is_ok() {
             synced_before.store(start, Ordering::SeqCst);
         }
+
         std::thread::sleep(SYNC_INTERVAL);
+        if requests.recv().is_err() {
+            return;
+        }
     }
 }
 

@@ -26,6 +26,7 @@ pub fn read<M: Message + Default>(input: &mut impl Read, max_len: usize) -> Resu
     if len > max_len {
         return Err(Error::Protocol("message is too long"));
     }
+
     let mut body = vec![0; len];
     input.read_exact(&mut body).map_err(Error::Disconnected)?;
     M::decode(body.as_slice()).map_err(|_| Error::Protocol("malformed message"))
@@ -35,9 +36,7 @@ pub fn read<M: Message + Default>(input: &mut impl Read, max_len: usize) -> Resu
 pub fn write(output: &mut impl Write, message: &impl Message) -> Result<usize> {
     let body = message.encode_to_vec();
     let header = (body.len() as u32).to_le_bytes();
-    output
-        .write_all(&header)
-        .and_then(|()| output.write_all(&body))
-        .map_err(Error::Disconnected)?;
+    output.write_all(&header).map_err(Error::Disconnected)?;
+    output.write_all(&body).map_err(Error::Disconnected)?;
     Ok(header.len() + body.len())
 }

@@ -43,14 +43,18 @@ impl Walk {
             let Some(entry) = dir.read().transpose().context("list", &parent)? else {
                 return Ok(self.stack.pop().map(|(path, dir)| Step::Leave(path, dir)));
             };
+
             let name = OsStr::from_bytes(entry.file_name().to_bytes());
             if name == "." || name == ".." {
                 continue;
             }
+
             let path = root::join(parent, name, depth)?;
             match inspect(dir, name, &path) {
                 Ok((stat, child)) => {
-                    self.stack.extend(child.map(|child| (path.clone(), child)));
+                    if let Some(child) = child {
+                        self.stack.push((path.clone(), child));
+                    }
                     return Ok(Some(Step::Entry(path, Box::new(stat))));
                 }
                 Err(error) if self.is_live && error.is_race() => {}
@@ -67,6 +71,7 @@ fn inspect(parent: &Dir, name: &OsStr, path: &Path) -> Result<(Statx, Option<Dir
     if file_type(&stat) != FileType::Directory {
         return Ok((stat, None));
     }
+
     let dir = rustix::fs::openat(parent, name, DIRECTORY, Mode::empty()).and_then(Dir::new);
     Ok((stat, Some(dir.context("open", path)?)))
 }
@@ -80,15 +85,20 @@ pub struct Usage {
 
 /// Returns the disk usage of a tree that may be changing.
 pub fn measure(root: &Root) -> Result<Usage> {
-    let (mut walk, mut bytes, mut inodes) = (Walk::new(root, true)?, 0.0, 0.0);
+    let mut walk = Walk::new(root, true)?;
+    let mut bytes = 0.0;
+    let mut inodes = 0.0;
+
     while let Some(step) = walk.next_step()? {
         let Step::Entry(_, stat) = step else { continue };
+
         // Each hard link accounts for its share of the inode, which needs no table of inodes.
         let is_directory = file_type(&stat) == FileType::Directory;
         let share = if is_directory { 1.0 } else { 1.0 / f64::from(stat.stx_nlink.max(1)) };
         bytes += allocated_bytes(&stat) as f64 * share;
         inodes += share;
     }
+
     Ok(Usage { bytes: bytes.round() as u64, inodes: inodes.round() as u64 })
 }
 

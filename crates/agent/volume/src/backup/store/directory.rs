@@ -33,10 +33,12 @@ impl Store for Directory {
         let Some(file) = optional(File::open(self.0.join(path))).map_err(&error)? else {
             return Ok(None);
         };
+
         let size = file.metadata().map_err(&error)?.len();
         let range = range.unwrap_or(0..size);
         let length = range.end.min(size).saturating_sub(range.start);
         check_read_size(path, length)?;
+
         let mut data = vec![0; length as usize];
         file.read_exact_at(&mut data, range.start).map_err(&error)?;
         Ok(Some(data.into()))
@@ -45,9 +47,10 @@ impl Store for Directory {
     fn write(&self, path: &str, parts: Vec<Bytes>) -> Result<()> {
         let temp_path = self.0.join(TEMP_DIR).join(Id::random().to_hex().as_str());
         let result = write_atomic(&temp_path, &self.0.join(path), parts);
-        result
-            .inspect_err(|_| drop(fs::remove_file(&temp_path)))
-            .map_err(store_error("write", path))
+        if result.is_err() {
+            let _ = fs::remove_file(&temp_path);
+        }
+        result.map_err(store_error("write", path))
     }
 
     fn remove(&self, path: &str) -> Result<()> {
@@ -57,13 +60,16 @@ impl Store for Directory {
     }
 
     fn remove_incomplete(&self) -> Result<()> {
-        let remove = |(id, _): &(Id, u64)| self.remove(&format!("{TEMP_DIR}/{}", &*id.to_hex()));
-        self.list(TEMP_DIR)?.iter().try_for_each(remove)
+        for (id, _) in self.list(TEMP_DIR)? {
+            self.remove(&format!("{TEMP_DIR}/{}", id.to_hex().as_str()))?;
+        }
+        Ok(())
     }
 }
 
 fn collect_files(dir: &Path, files: &mut Vec<(Id, u64)>) -> io::Result<()> {
-    for entry in optional(fs::read_dir(dir))?.into_iter().flatten() {
+    let Some(entries) = optional(fs::read_dir(dir))? else { return Ok(()) };
+    for entry in entries {
         let entry = entry?;
         // Another process may have removed its lock in the meantime.
         let Some(metadata) = optional(entry.metadata())? else { continue };
@@ -79,10 +85,14 @@ fn collect_files(dir: &Path, files: &mut Vec<(Id, u64)>) -> io::Result<()> {
 fn write_atomic(temp_path: &Path, path: &Path, parts: Vec<Bytes>) -> io::Result<()> {
     create_parent(temp_path)?;
     let file = File::options().write(true).create_new(true).mode(0o600).open(temp_path)?;
+
     let mut writer = BufWriter::with_capacity(WRITE_BUFFER_SIZE, &file);
-    parts.into_iter().try_for_each(|part| writer.write_all(&part))?;
+    for part in parts {
+        writer.write_all(&part)?;
+    }
     writer.flush()?;
     file.sync_all()?;
+
     create_parent(path)?;
     fs::rename(temp_path, path)?;
     sync_parent(path)
@@ -98,9 +108,13 @@ fn create_parent(path: &Path) -> io::Result<()> {
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    path.parent().map_or(Ok(()), |dir| File::open(dir)?.sync_all())
+    match path.parent() {
+        Some(dir) => File::open(dir)?.sync_all(),
+        None => Ok(()),
+    }
 }
 
+/// Maps a missing file to `None`.
 fn optional<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -90,6 +90,7 @@ impl Store for S3 {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             response => response.map_err(|error| self.error(&error))?,
         };
+
         check_read_size(path, response.range.end.saturating_sub(response.range.start))?;
         self.runtime.block_on(response.bytes()).map(Some).map_err(|error| self.error(&error))
     }
@@ -97,6 +98,7 @@ impl Store for S3 {
     fn write(&self, path: &str, parts: Vec<Bytes>) -> Result<()> {
         let is_large = parts.iter().map(Bytes::len).sum::<usize>() > LARGE_UPLOAD_SIZE;
         let client = if is_large { &self.upload_client } else { &self.client };
+
         let result =
             self.runtime.block_on(client.put(&self.key(path), parts.into_iter().collect()));
         result.map(drop).map_err(|error| self.error(&error))
@@ -145,12 +147,12 @@ fn invalid_configuration(error: impl Error) -> JobError {
 /// Classifies the cause of a failed request. Only the code of an S3 error response is used, because the other elements may
 /// contain the access key ID and the signature. `object_store` exposes the response only as text.
 fn describe(cause: &str) -> (ErrorKind, String) {
-    let printable = |text: &str| -> String {
-        text.chars().take_while(|c| *c != '<' && !c.is_control()).take(MAX_CAUSE_CHARS).collect()
+    let Some((_, rest)) = cause.split_once("<Code>") else {
+        let cause = printable_prefix(cause);
+        return (ErrorKind::Unreachable, cause.trim_end_matches([':', ' ']).to_owned());
     };
-    let Some(code) = cause.split_once("<Code>").map(|(_, rest)| printable(rest)) else {
-        return (ErrorKind::Unreachable, printable(cause).trim_end_matches([':', ' ']).to_owned());
-    };
+
+    let code = printable_prefix(rest);
     let (kind, explanation) = match code.as_str() {
         "NoSuchBucket" => (ErrorKind::Unreachable, "the bucket does not exist"),
         "AccessDenied" | "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {
@@ -164,6 +166,11 @@ fn describe(cause: &str) -> (ErrorKind, String) {
         _ => (ErrorKind::Unreachable, "the request failed"),
     };
     (kind, format!("{explanation} ({code})"))
+}
+
+/// Returns the text up to the first XML tag or control character.
+fn printable_prefix(text: &str) -> String {
+    text.chars().take_while(|c| *c != '<' && !c.is_control()).take(MAX_CAUSE_CHARS).collect()
 }
 
 #[cfg(test)]

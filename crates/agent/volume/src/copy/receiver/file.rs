@@ -49,12 +49,15 @@ impl QueuedFile {
     /// Returns the hashes of the blocks in an extent. A hole matches no data, so that written zeros are allocated.
     pub fn hashes(&self, extent: Extent, buffer: &mut [u8]) -> Result<Vec<u8>> {
         let data = block::read(&self.file, extent, buffer).context("read", &self.path)?;
+
         let mut hashes = Vec::new();
         for (index, block) in data.chunks(BLOCK_SIZE as usize).enumerate() {
             let start = extent.start + index as u64 * BLOCK_SIZE;
             let is_hole = *block == ZERO_BLOCK[..block.len()]
                 && !self.has_data(Extent { start, end: start + block.len() as u64 })?;
-            hashes.extend_from_slice(&if is_hole { [0; HASH_LEN] } else { block::hash(block) });
+
+            let hash = if is_hole { [0; HASH_LEN] } else { block::hash(block) };
+            hashes.extend_from_slice(&hash);
         }
         Ok(hashes)
     }
@@ -62,6 +65,7 @@ impl QueuedFile {
     /// Writes an extent, and starts the writeback of long runs so that the sync after the pass is short.
     pub fn write(&mut self, extent: Extent, data: &[u8]) -> Result<()> {
         self.file.write_all_at(data, extent.start).context("write", &self.path)?;
+
         let start = if self.dirty.end == extent.start { self.dirty.start } else { extent.start };
         self.dirty = Extent { start, end: extent.end };
         if self.dirty.size() >= WRITEBACK_SIZE {
@@ -79,6 +83,7 @@ impl QueuedFile {
         if !self.has_data(extent)? {
             return Ok(());
         }
+
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         rustix::fs::fallocate(&self.file, flags, extent.start, extent.size())
             .context("punch a hole in", &self.path)
@@ -86,7 +91,8 @@ impl QueuedFile {
 
     /// Sets the size and the metadata.
     pub fn finish(&self, size: u64, metadata: &Metadata) -> Result<()> {
-        if size != metadata::stat(&self.file, c"").context("inspect", &self.path)?.stx_size {
+        let current = metadata::stat(&self.file, c"").context("inspect", &self.path)?;
+        if size != current.stx_size {
             self.file.set_len(size).context("set the size of", &self.path)?;
         }
         metadata::apply(Inode::Open(self.file.as_fd()), metadata, &self.path)

@@ -45,7 +45,8 @@ impl<'a> Progress<'a> {
 
     fn report(&mut self, done_bytes: u64) {
         if done_bytes > self.reported_bytes {
-            (self.reported_bytes, self.reported_at) = (done_bytes, Instant::now());
+            self.reported_bytes = done_bytes;
+            self.reported_at = Instant::now();
             self.control.emit(&Event::Progress { done_bytes, total_bytes: self.total_bytes });
         }
     }

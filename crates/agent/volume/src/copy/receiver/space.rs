@@ -46,7 +46,10 @@ impl<'a> Space<'a> {
         if !error.is_disk_full() {
             return error;
         }
-        self.check(self.remaining.max(CHUNK_SIZE), 1).err().unwrap_or(error)
+        match self.check(self.remaining.max(CHUNK_SIZE), 1) {
+            Err(explanation) => explanation,
+            Ok(_) => error,
+        }
     }
 
     /// Returns the number of usable bytes. Fails if there are fewer than `bytes`, or fewer free inodes than `inodes`.
@@ -54,10 +57,12 @@ impl<'a> Space<'a> {
         let stat = rustix::fs::fstatvfs(self.root).context("determine the free space of", "")?;
         let available = stat.f_bavail.saturating_mul(stat.f_frsize);
         let usable = available.saturating_sub(self.min_free_bytes);
+
         if bytes > usable {
             let needed = bytes.max(self.remaining);
             return Err(Error::DiskSpace { needed, available, reserved: self.min_free_bytes });
         }
+
         // Filesystems that allocate inodes dynamically report a total of 0.
         if stat.f_files > 0 && inodes > stat.f_favail {
             return Err(Error::Inodes { needed: inodes, available: stat.f_favail });

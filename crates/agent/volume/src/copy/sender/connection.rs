@@ -67,6 +67,7 @@ impl Connection {
     pub fn begin(&mut self, pass: Pass) -> Result<()> {
         self.send(Request::Begin(pass))?;
         self.statuses.clear();
+
         for _ in 0..RESPONSE_QUEUE_LEN {
             if self.receive()? == Response::Started(pass.number) {
                 return Ok(());
@@ -135,11 +136,15 @@ impl Connection {
     /// Sends a local error to the receiver, if possible.
     pub fn report(&mut self, error: &Error) {
         self.is_live = false;
-        if matches!(error, Error::Disconnected(_) | Error::Protocol(_))
-            || self.send(Request::Failure(error.to_string())).is_err()
-        {
+
+        // There is no point in reporting a lost connection, or the receiver's own error.
+        if matches!(error, Error::Disconnected(_) | Error::Protocol(_)) {
             return;
         }
+        if self.send(Request::Failure(error.to_string())).is_err() {
+            return;
+        }
+
         // If the process exited now, the relay could fail to write a response and drop the message.
         let start = Instant::now();
         while start.elapsed() < LINGER_TIMEOUT && self.poll().is_ok() {}
@@ -152,13 +157,17 @@ impl Connection {
         self.throttle(len + payload.len())
     }
 
+    /// Accounts for `len` sent bytes, and sleeps until they are within the bandwidth limit.
     fn throttle(&mut self, len: usize) -> Result<()> {
         if !self.is_live || self.bandwidth_limit == 0 {
             return Ok(());
         }
+
         let now = Instant::now();
         let duration = Duration::from_secs_f64(len as f64 / self.bandwidth_limit as f64);
-        self.next_send = self.next_send.max(now.checked_sub(MAX_BURST).unwrap_or(now)) + duration;
+        let earliest = now.checked_sub(MAX_BURST).unwrap_or(now);
+        self.next_send = self.next_send.max(earliest) + duration;
+
         while self.next_send > Instant::now() + POLL_INTERVAL {
             self.flush()?;
             self.check_canceled()?;

@@ -32,6 +32,7 @@ impl Segments<'_> {
         if start >= self.size {
             return Ok(None);
         }
+
         if start >= self.data_end {
             // A hole at the end includes all of the last block, which would otherwise remain allocated.
             let file_end = self.size.next_multiple_of(BLOCK_SIZE).min(i64::MAX.cast_unsigned());
@@ -39,10 +40,12 @@ impl Segments<'_> {
             if self.offset > start {
                 return Ok(Some(Segment::Hole(Extent { start, end: self.offset })));
             }
+
             // The data may have been removed since the previous call.
             let hole = block::next_hole(self.file, start)?.filter(|&hole| hole > start);
             self.data_end = hole.unwrap_or(start + BLOCK_SIZE).min(self.size);
         }
+
         self.offset = self.data_end.min((start + 1).next_multiple_of(CHUNK_SIZE));
         Ok(Some(Segment::Data(Extent { start, end: self.offset })))
     }
@@ -57,8 +60,11 @@ pub fn send(
 ) -> Result<u64> {
     let size = source.stat.stx_size;
     let mut segments = Segments { file: &source.file, size, offset: 0, data_end: 0 };
-    let (mut queue, mut sent) = (VecDeque::new(), 0);
+    let mut queue = VecDeque::new();
+    let mut sent = 0;
+
     loop {
+        // Request hashes ahead of the data, so that the receiver computes them in parallel.
         if queue.len() <= HASH_WINDOW / 2 {
             while queue.len() < HASH_WINDOW
                 && let Some(segment) = segments.next_segment().context("read", source.path)?
@@ -74,6 +80,7 @@ pub fn send(
                 connection.flush()?;
             }
         }
+
         match queue.pop_front() {
             None => return Ok(sent),
             Some(Segment::Hole(extent)) => connection.send(Request::Hole(extent))?,
@@ -84,6 +91,7 @@ pub fn send(
     }
 }
 
+/// Sends the blocks of `extent` that differ from the receiver's, and returns the number of bytes.
 fn send_extent(
     connection: &mut Connection,
     source: &SourceFile<'_>,
@@ -99,6 +107,7 @@ fn send_extent(
         let skipped = (blocks.start / BLOCK_SIZE) as usize * HASH_LEN;
         status.hashes.get(skipped..).unwrap_or_default().to_vec()
     };
+
     let mut sent = 0;
     for run in differences(data, &hashes) {
         // The first and last block may extend into holes.
@@ -125,11 +134,14 @@ fn whole_blocks(extent: Extent, size: u64) -> Extent {
 
 /// Returns the ranges of `data` whose blocks have a different hash or none.
 fn differences(data: &[u8], hashes: &[u8]) -> Vec<Extent> {
-    let (mut hashes, mut runs) = (hashes.chunks_exact(HASH_LEN), Vec::<Extent>::new());
+    let mut hashes = hashes.chunks_exact(HASH_LEN);
+    let mut runs = Vec::<Extent>::new();
+
     for (index, block) in data.chunks(BLOCK_SIZE as usize).enumerate() {
         if hashes.next().is_some_and(|hash| hash == block::hash(block)) {
             continue;
         }
+
         let start = index as u64 * BLOCK_SIZE;
         let end = start + block.len() as u64;
         match runs.last_mut() {
