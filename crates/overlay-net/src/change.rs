@@ -99,7 +99,9 @@ impl Changes {
     pub fn record_rules(&mut self, before: TableState) {
         match before {
             TableState::Changed(objects) => {
-                objects.into_iter().for_each(|object| self.record(ObjectKind::Nftables, object));
+                for object in objects {
+                    self.record(ObjectKind::Nftables, object);
+                }
             }
             TableState::Unchanged | TableState::Unknown => self.routine_count += 1,
         }
@@ -120,14 +122,18 @@ pub fn summarize_changes(changes: &[Change]) -> String {
     for change in changes {
         kinds.entry(change.kind).or_default().push(&change.name);
     }
-    let parts = kinds.into_iter().map(|(kind, names)| {
-        let listed = names[..names.len().min(MAX_LISTED_NAMES)].join(", ");
-        match names.len().saturating_sub(MAX_LISTED_NAMES) {
-            0 => format!("{kind} {listed}"),
-            more => format!("{kind} {listed} and {more} more"),
+
+    let mut parts = Vec::new();
+    for (kind, names) in kinds {
+        let (listed, others) = names.split_at(names.len().min(MAX_LISTED_NAMES));
+        let listed = listed.join(", ");
+        if others.is_empty() {
+            parts.push(format!("{kind} {listed}"));
+        } else {
+            parts.push(format!("{kind} {listed} and {} more", others.len()));
         }
-    });
-    parts.collect::<Vec<_>>().join("; ")
+    }
+    parts.join("; ")
 }
 
 #[cfg(test)]

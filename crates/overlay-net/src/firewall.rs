@@ -64,6 +64,7 @@ pub(crate) struct HostFirewall {
 }
 
 impl HostFirewall {
+    /// Opens the firewall of `ns` without reading it. Rules are added only if `is_managed` is set.
     pub async fn open(ns: &NetNs, is_managed: bool, zone_marker: PathBuf) -> Result<Self> {
         Ok(Self {
             ns: ns.clone(),
@@ -92,14 +93,16 @@ impl HostFirewall {
         if self.planned_for.as_ref() == Some(forwarding) && self.unresolved.is_none() {
             return Ok(changes);
         }
+
         let actions = self.plan(forwarding).await;
-        let is_delayed = |(unresolved, attempted_at): &(Vec<Action>, Instant)| {
-            *unresolved == actions && attempted_at.elapsed() < RETRY_DELAY
-        };
-        if self.unresolved.as_ref().is_some_and(is_delayed) {
+        if let Some((unresolved, attempted_at)) = &self.unresolved
+            && *unresolved == actions
+            && attempted_at.elapsed() < RETRY_DELAY
+        {
             return Ok(changes);
         }
         self.unresolved = None;
+
         if !actions.is_empty() {
             for action in &actions {
                 match self.execute(action).await {
@@ -108,18 +111,26 @@ impl HostFirewall {
                     Err(error) => tracing::warn!(%error, "failed to update the host firewall"),
                 }
             }
+
+            // Plan again to find the actions that failed or had no effect.
             self.refresh().await?;
             let remaining = self.plan(forwarding).await;
-            self.unresolved = (!remaining.is_empty()).then(|| (remaining, Instant::now()));
+            if !remaining.is_empty() {
+                self.unresolved = Some((remaining, Instant::now()));
+            }
         }
+
         self.planned_for = Some(forwarding.clone());
         Ok(changes)
     }
 
+    /// Returns the actions that install the accept rules if they are needed, or remove them
+    /// otherwise.
     async fn plan(&self, forwarding: &Forwarding) -> Vec<Action> {
         if self.is_managed && forwarding.is_needed {
             return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
         }
+
         let has_marker = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
         // After a boot, the permanent zone is kept for the networks that are about to be restored.
         let is_starting = self.is_managed && !self.was_needed;
@@ -129,12 +140,13 @@ impl HostFirewall {
 
     async fn execute(&self, action: &Action) -> Result<()> {
         let marker = &self.zone_marker;
-        let operation = || format!("update {}", marker.display());
         match action {
             Action::Edit(edit) => self.edit(edit).await,
             Action::JoinZone => {
                 program::trust_uplinks(&self.ns).await?;
-                tokio::fs::write(marker, "").await.context(operation)?;
+                tokio::fs::write(marker, "")
+                    .await
+                    .context(|| format!("update {}", marker.display()))?;
                 program::create_zone(&self.ns).await
             }
             Action::LeaveZone => {
@@ -150,33 +162,39 @@ impl HostFirewall {
         let Some((family, _)) = edit.backend.family() else {
             return program::edit_legacy_table(&self.ns, edit).await;
         };
-        let (socket, batch) = (Arc::clone(&self.socket), nftables::batch(family, edit));
+
+        let socket = Arc::clone(&self.socket);
+        let batch = nftables::batch(family, edit);
         let result = tokio::task::spawn_blocking(move || batch.commit(&socket.lock())).await?;
         result.context(|| format!("update nftables table {}", edit.table))
     }
 
     /// Reads the tables. The nftables rules are read only if the ruleset generation has changed.
     async fn refresh(&mut self) -> Result<()> {
-        let (socket, known) = (Arc::clone(&self.socket), self.generation);
+        let socket = Arc::clone(&self.socket);
+        let known = self.generation;
         let read = move || -> std::io::Result<_> {
             let socket = socket.lock();
             // Read first, so that the next call detects a transaction that is committed during the dump.
             let generation = read_generation(&socket)?;
-            let is_outdated = known != Some(generation);
-            let tables = is_outdated
-                .then(|| filter::nftables::read_tables(&socket, USER_CHAIN))
-                .transpose()?;
+            let tables = if known == Some(generation) {
+                None
+            } else {
+                Some(filter::nftables::read_tables(&socket, USER_CHAIN)?)
+            };
             Ok((generation, tables, filter::legacy::read_table()?))
         };
         let (generation, tables, legacy_table) =
             self.ns.run(read).await?.context(|| "read host firewall rules".to_owned())?;
+
         if tables.is_some() || legacy_table != self.legacy_table {
             self.planned_for = None;
         }
         if let Some(tables) = tables {
             self.nftables_tables = tables;
         }
-        (self.generation, self.legacy_table) = (Some(generation), legacy_table);
+        self.generation = Some(generation);
+        self.legacy_table = legacy_table;
         Ok(())
     }
 }

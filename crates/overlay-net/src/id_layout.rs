@@ -62,12 +62,10 @@ impl IdLayout {
     }
 
     pub fn mappings(&self) -> IdMappings {
-        let identity = |ids: Range<u32>| [ids.start, ids.start, ids.end - ids.start];
         let low = [0, self.base, RANGE_SIZE];
-        let shifted =
-            |ids: Range<u32>| [ids.start, UPPER_HALF + ids.start - RANGE_SIZE, ids.end - ids.start];
         // `u32::MAX` is not a valid ID.
         let above_pool = identity(POOL.end..u32::MAX);
+
         let gids = match self.config.host_ids {
             // A container that could give a volume a reserved owner would force its other users into the host user namespace.
             HostIds::None => {
@@ -81,8 +79,19 @@ impl IdLayout {
             HostIds::None | HostIds::High => gids.clone(),
             HostIds::HighAndUsers => vec![[0, self.base, 1], identity(1..POOL.start), above_pool],
         };
+
         IdMappings { uids, gids }
     }
+}
+
+/// Returns the entry that maps `ids` to the same host IDs.
+fn identity(ids: Range<u32>) -> [u32; 3] {
+    [ids.start, ids.start, ids.end - ids.start]
+}
+
+/// Returns the entry that maps `ids` to the upper half of the ID space.
+fn shifted(ids: Range<u32>) -> [u32; 3] {
+    [ids.start, UPPER_HALF + ids.start - RANGE_SIZE, ids.end - ids.start]
 }
 
 /// Returns the first ID of an unused range. The search starts at an offset derived from the container `id`, so that a
@@ -92,6 +101,7 @@ pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     let mut hasher = DefaultHasher::new();
     id.hash(&mut hasher);
     let start = u32::try_from(hasher.finish() % u64::from(ranges)).unwrap_or_default();
+
     let mut candidates =
         (start..ranges).chain(0..start).map(|range| POOL.start + range * RANGE_SIZE);
     candidates.find(|base| !in_use.contains(base))

@@ -111,15 +111,17 @@ impl LanOptions {
             }
             _ => return Ok(None),
         };
+
         let parent = options.get(PARENT_OPTION).filter(|name| !name.is_empty()).cloned();
-        if let Some(name) =
-            parent.as_ref().filter(|name| !is_valid_link_name(name) || *name == "lo")
+        if let Some(name) = &parent
+            && (!is_valid_link_name(name) || name == "lo")
         {
             return Err(NetError::Invalid(format!(
                 "invalid option {PARENT_OPTION}={name}: expected the name of an Ethernet \
                  interface, such as eth0 or eth0.10"
             )));
         }
+
         Ok(Some(Self { kind, parent }))
     }
 }
@@ -131,11 +133,16 @@ fn choose<T: Copy>(
     choices: &[(&str, T)],
 ) -> Result<T> {
     let value = options.get(key).map_or("", String::as_str);
-    let choice = choices.iter().find(|(name, _)| value.is_empty() || *name == value);
-    choice.map(|(_, choice)| *choice).ok_or_else(|| {
-        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-        NetError::Invalid(format!("invalid option {key}={value}: expected {}", names.join(", ")))
-    })
+    match choices.iter().find(|(name, _)| value.is_empty() || *name == value) {
+        Some((_, choice)) => Ok(*choice),
+        None => {
+            let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+            Err(NetError::Invalid(format!(
+                "invalid option {key}={value}: expected {}",
+                names.join(", ")
+            )))
+        }
+    }
 }
 
 /// Splits the name of an 802.1Q subinterface, such as `eth0.10`, into its base interface and VLAN ID.

@@ -71,12 +71,17 @@ impl InterfaceSysctl {
         else {
             return None;
         };
+
         // The parts become path components.
-        let is_word = |part: &str| {
-            !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
-        };
-        let [family, table, key, value] = [family, table, key, value].map(str::to_owned);
-        (is_word(&table) && is_word(&key)).then_some(Self { family, table, key, value })
+        if !is_word(table) || !is_word(key) {
+            return None;
+        }
+        Some(Self {
+            family: family.to_owned(),
+            table: table.to_owned(),
+            key: key.to_owned(),
+            value: value.to_owned(),
+        })
     }
 
     /// Returns the path below `/proc/sys/net`.
@@ -85,11 +90,14 @@ impl InterfaceSysctl {
     }
 }
 
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
 /// Returns whether the kernel accepts `name` as a literal interface name.
 pub fn is_valid_link_name(name: &str) -> bool {
-    let is_valid = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%');
     (1..=MAX_LINK_NAME_LEN).contains(&name.len())
-        && name.chars().all(is_valid)
+        && name.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '%'))
         && !matches!(name, "." | "..")
 }
 

@@ -13,18 +13,23 @@ pub(crate) fn differences<'a, K: Ord, V: PartialEq>(
     before: &'a BTreeMap<K, V>,
     after: &'a BTreeMap<K, V>,
 ) -> impl Iterator<Item = Difference<'a, K, V>> {
-    let (mut before, mut after) = (before.iter().peekable(), after.iter().peekable());
+    let mut before = before.iter().peekable();
+    let mut after = after.iter().peekable();
+
+    // Each step advances the side with the smaller key, or both if their keys are equal.
     let pairs = iter::from_fn(move || {
         let order = match (before.peek(), after.peek()) {
             (Some((old, _)), Some((new, _))) => old.cmp(new),
             (Some(_), None) => Ordering::Less,
             (None, _) => Ordering::Greater,
         };
+
         let old = if order.is_le() { before.next() } else { None };
         let new = if order.is_ge() { after.next() } else { None };
         let (key, _) = old.or(new)?;
         Some((key, old.map(|(_, value)| value), new.map(|(_, value)| value)))
     });
+
     pairs.filter(|(_, old, new)| old != new)
 }
 

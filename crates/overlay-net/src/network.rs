@@ -98,6 +98,7 @@ impl Network {
         let is_new = !netns::is_pinned(pin);
         let ns = NetNs::create(pin).await?;
         let links = Links::open(&ns).await?;
+
         if is_new {
             links.set_up("lo").await?;
             // The tunnel process already distributes packets across its threads, so RPS would only add overhead.
@@ -106,19 +107,17 @@ impl Network {
             }
         }
         sysctl::write(&ns, sysctl::network_settings(record.ipv6.is_some())).await?;
-        let (conntrack, nftables) = (ConntrackTable::open(&ns).await?, Nftables::open(&ns).await?);
-        let (table, kernel_state, rules, echo_server) = (None, None, None, None);
-        let watch = Watch::default();
+
         Ok(Self {
             record,
             links,
-            table,
-            kernel_state,
-            conntrack,
-            watch,
-            nftables,
-            rules,
-            echo_server,
+            table: None,
+            kernel_state: None,
+            conntrack: ConntrackTable::open(&ns).await?,
+            watch: Watch::default(),
+            nftables: Nftables::open(&ns).await?,
+            rules: None,
+            echo_server: None,
         })
     }
 
@@ -135,6 +134,7 @@ impl Network {
         observed: ObservedState<'_>,
         changes: &mut Changes,
     ) -> Result<(KernelState, ReplacedState)> {
+        // Creating or deleting a link makes the observed list outdated.
         let initial_change_count = changes.total_count();
         self.ensure_trunks(host, observed.links, changes).await?;
         let refreshed_links = if changes.total_count() > initial_change_count {
@@ -143,7 +143,7 @@ impl Network {
             None
         };
         let links = refreshed_links.as_deref().unwrap_or(observed.links);
-        let link_index = |name: &str| links.iter().find(|l| l.name == name).map(|l| l.index);
+
         let lo = links.iter().find(|link| link.name == "lo");
         let lo = lo.ok_or_else(|| NetError::kernel("look up link lo", nix::Error::ENODEV))?;
         if !lo.up {
@@ -154,29 +154,35 @@ impl Network {
         if let Some(subnet) = self.record.ipv6 {
             self.sync_ipv6_addresses(subnet, lo.index, changes).await?;
         }
-        let containers = observed.containers;
-        let interfaces = Interfaces {
-            vxlan: link_index(&naming::vxlan(self.record.vni)),
-            uplink: link_index(naming::UPLINK_PEER)
-                .map(|index| Uplink { index, gateway: uplink::host_end(self.record.slot) }),
-            containers: containers
-                .iter()
-                .filter_map(|(address, (name, attachment))| {
-                    Some((
-                        *address,
-                        LocalEndpointLink::new(attachment, *address, link_index(name)?),
-                    ))
-                })
-                .collect(),
-        };
+
+        let interfaces = self.find_interfaces(links, observed.containers);
         let mut routing = self.read_routing().await?;
         // The kernel removes the routes of deleted containers together with their links.
-        let is_detaching = |link: &&Link| {
-            link.name.starts_with(naming::VETH_PREFIX)
-                && !containers.values().any(|(name, _)| *name == link.name)
-        };
-        routing.exclude_links(&links.iter().filter(is_detaching).map(|link| link.index).collect());
+        routing.exclude_links(&detaching_links(links, observed.containers));
         self.update_routing(table, KernelState { interfaces, routing }, changes).await
+    }
+
+    /// Looks up the indexes of the trunk, the uplink and the containers' links. Omits missing
+    /// links.
+    fn find_interfaces(
+        &self,
+        links: &[Link],
+        containers: &BTreeMap<Ipv4Addr, (String, Attachment)>,
+    ) -> Interfaces {
+        let gateway = uplink::host_end(self.record.slot);
+        let mut interfaces = Interfaces {
+            vxlan: link_index(links, &naming::vxlan(self.record.vni)),
+            uplink: link_index(links, naming::UPLINK_PEER).map(|index| Uplink { index, gateway }),
+            containers: BTreeMap::new(),
+        };
+
+        for (&address, (name, attachment)) in containers {
+            if let Some(index) = link_index(links, name) {
+                let link = LocalEndpointLink::new(attachment, address, index);
+                interfaces.containers.insert(address, link);
+            }
+        }
+        interfaces
     }
 
     /// Adds the routing that `table` requires, assuming that links and addresses are already correct. Stale entries are
@@ -191,6 +197,7 @@ impl Network {
         let routing = Routing::desired(table, self.record.ipv6, &interfaces);
         self.add_routing(&old_routing, &routing, changes).await?;
         self.update_echo_server(table).await;
+
         let replaced = ReplacedState {
             routing: old_routing,
             removed_backends: self.removed_backends(table, &interfaces),
@@ -213,6 +220,7 @@ impl Network {
                 ),
             }
         }
+
         if let Some(echo) = &self.echo_server {
             echo.set_peers(table.peers.iter().map(|peer| peer.node_address));
         }
@@ -228,6 +236,7 @@ impl Network {
         if batch.is_empty() {
             return Ok(());
         }
+
         self.rules = None;
         let operation = || format!("set rules for network {}", self.record.name);
         self.nftables.commit(batch, operation).await?;
@@ -261,7 +270,9 @@ impl Network {
     /// Deletes the conntrack entries of removed containers.
     async fn delete_flows(&self, removed: Vec<Ipv4Addr>) -> Result<()> {
         if !removed.is_empty() {
-            self.conntrack.delete(move |flow| removed.iter().any(|a| flow.involves(*a))).await?;
+            self.conntrack
+                .delete(move |flow| removed.iter().any(|address| flow.involves(*address)))
+                .await?;
         }
         Ok(())
     }
@@ -279,15 +290,14 @@ impl Network {
 
     /// Returns the backends of the previous table that are neither backends nor containers in `table`.
     fn removed_backends(&self, table: &NetworkTable, interfaces: &Interfaces) -> Vec<Ipv4Addr> {
-        let backends = |table: &NetworkTable| -> BTreeSet<Ipv4Addr> {
-            table.vips.iter().flat_map(|vip| vip.backends.iter().copied()).collect()
-        };
         let Some(previous_table) = &self.table else { return vec![] };
-        let (old, new) = (backends(previous_table), backends(table));
-        let mut removed: Vec<_> = old.difference(&new).copied().collect();
+
+        let mut removed: Vec<_> =
+            backends(previous_table).difference(&backends(table)).copied().collect();
         removed.retain(|address| !interfaces.containers.contains_key(address));
         if !removed.is_empty() {
-            let remote: BTreeSet<_> = table.endpoints.iter().map(|e| e.address).collect();
+            let remote: BTreeSet<_> =
+                table.endpoints.iter().map(|endpoint| endpoint.address).collect();
             removed.retain(|address| !remote.contains(address));
         }
         removed
@@ -300,17 +310,22 @@ impl Network {
         links: &[Link],
         changes: &mut Changes,
     ) -> Result<()> {
-        let is_trunk = |link: &&Link| link.vxlan.is_some() || link.is_tap;
-        for link in links.iter().filter(is_trunk).filter(|l| !self.is_trunk_valid(l, host)) {
-            self.links.delete(&link.name).await?;
-            changes.record(ObjectKind::Link, &link.name);
+        for link in links {
+            let is_trunk = link.vxlan.is_some() || link.is_tap;
+            if is_trunk && !self.is_trunk_valid(link, host) {
+                self.links.delete(&link.name).await?;
+                changes.record(ObjectKind::Link, &link.name);
+            }
         }
-        let valid_trunks = || links.iter().filter(|link| self.is_trunk_valid(link, host));
-        for link in valid_trunks().filter(|link| link.mtu != self.record.mtu) {
-            self.links.set_mtu(&link.name, self.record.mtu).await?;
-            changes.record(ObjectKind::Link, &link.name);
-        }
-        if self.record.vni != 0 && valid_trunks().next().is_none() {
+
+        // At most one link is valid, because its name is fixed.
+        let trunk = links.iter().find(|link| self.is_trunk_valid(link, host));
+        if let Some(trunk) = trunk {
+            if trunk.mtu != self.record.mtu {
+                self.links.set_mtu(&trunk.name, self.record.mtu).await?;
+                changes.record(ObjectKind::Link, &trunk.name);
+            }
+        } else if self.record.vni != 0 {
             if self.record.encrypted {
                 self.add_tap().await?;
             } else {
@@ -318,6 +333,7 @@ impl Network {
             }
             changes.record(ObjectKind::Link, naming::vxlan(self.record.vni));
         }
+
         let has_uplink = links.iter().any(|link| link.name == naming::UPLINK_PEER && link.up);
         if !self.record.internal {
             return self.ensure_uplink(host, has_uplink, changes).await;
@@ -355,8 +371,10 @@ impl Network {
     /// Creates the TAP device of an encrypted network. The device forwards packets only while `swarmd-wireguard` has it open.
     async fn add_tap(&self) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
-        let (device, operation) = (name.clone(), || format!("add link {name}"));
-        self.ns().run(move || tap::open_or_create(&device)).await?.context(operation)?;
+        let device = name.clone();
+        let opened = self.ns().run(move || tap::open_or_create(&device)).await?;
+        opened.context(|| format!("add link {name}"))?;
+
         let mac = naming::node_mac(self.record.node_address);
         self.links.configure(&name, mac, self.record.mtu).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(&name)).await
@@ -366,6 +384,7 @@ impl Network {
         let name = naming::vxlan(self.record.vni);
         let mac_and_mtu = (naming::node_mac(self.record.node_address), self.record.mtu);
         let vxlan = self.vxlan_config(host);
+
         for attempt in 1.. {
             match host.links.add_vxlan(&name, &vxlan, mac_and_mtu, self.ns()).await {
                 Err(error) if error.is_already_exists() && attempt < VXLAN_MAX_ATTEMPTS => {
@@ -375,6 +394,7 @@ impl Network {
                 Ok(()) => break,
             }
         }
+
         let device = name.clone();
         self.ns().run(move || rps::enable_link_rfs(&device)).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(&name)).await
@@ -390,20 +410,24 @@ impl Network {
         let name = naming::uplink(&self.record.id);
         let network_end = uplink::network_end(self.record.slot);
         let host_end = uplink::host_end(self.record.slot);
+
         if !peer_is_up || host.links.find(&name).await?.is_none_or(|link| !link.up) {
             self.add_uplink(host, &name, network_end).await?;
             changes.record(ObjectKind::Link, &name);
         }
+
         let link = host.links.index(&name).await?;
         if host.links.ensure_address(link, host_end).await? {
             changes.record(ObjectKind::Address, host_end);
         }
+
         // Look up a single route, because the host's routing table may be very large.
         let route = host.links.lookup_route(network_end).await.ok();
         if route.map(|route| route.link) != Some(link) {
             host.links.set_route(Ipv4Net::from(network_end), Route::Link { link }).await?;
             changes.record(ObjectKind::Route, network_end);
         }
+
         if self.record.reachable {
             self.ensure_host_routes(host, link, changes).await?;
         }
@@ -446,10 +470,12 @@ impl Network {
         host.links.add_veth(&veth).await?;
         self.links.set_up(naming::UPLINK_PEER).await?;
         host.links.wait_ready(name).await?;
+
         sysctl::write(host.links.ns(), sysctl::host_uplink_settings(name)).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
         self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await?;
+
         let Some(alt_name) = &self.record.uplink.alt_name else { return Ok(()) };
         match host.links.add_alt_name(name, alt_name).await {
             // Alternative names require Linux 5.5. Traffic does not depend on them.
@@ -466,19 +492,41 @@ impl Network {
             let uplink = self.links.index(naming::UPLINK_PEER).await?;
             desired.push((uplink, uplink::network_end(self.record.slot)));
         }
+
         for (link, address) in &desired {
             if !current.contains(&(*link, *address)) {
                 self.links.add_address_by_index(*link, IpAddr::V4(*address), 32, true).await?;
                 changes.record(ObjectKind::Address, address);
             }
         }
-        let is_stale = |(link, address): &&(u32, Ipv4Addr)| {
-            *link == lo && !address.is_loopback() && !desired.contains(&(*link, *address))
-        };
-        for (link, address) in current.iter().filter(is_stale) {
-            self.links.delete_address(*link, *address).await?;
-            changes.record(ObjectKind::Address, address);
+
+        for &(link, address) in &current {
+            if link == lo && !address.is_loopback() && !desired.contains(&(link, address)) {
+                self.links.delete_address(link, address).await?;
+                changes.record(ObjectKind::Address, address);
+            }
         }
         Ok(())
     }
+}
+
+fn link_index(links: &[Link], name: &str) -> Option<u32> {
+    links.iter().find(|link| link.name == name).map(|link| link.index)
+}
+
+/// Returns the indexes of the container links that belong to none of `containers`.
+fn detaching_links(
+    links: &[Link],
+    containers: &BTreeMap<Ipv4Addr, (String, Attachment)>,
+) -> BTreeSet<u32> {
+    links
+        .iter()
+        .filter(|link| link.name.starts_with(naming::VETH_PREFIX))
+        .filter(|link| !containers.values().any(|(name, _)| *name == link.name))
+        .map(|link| link.index)
+        .collect()
+}
+
+fn backends(table: &NetworkTable) -> BTreeSet<Ipv4Addr> {
+    table.vips.iter().flat_map(|vip| &vip.backends).copied().collect()
 }

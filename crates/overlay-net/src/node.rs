@@ -177,12 +177,16 @@ impl NodeNet {
     /// connections are preserved.
     pub async fn apply(&self, table: NetworkTable) -> Result<ApplyResult> {
         table.validate()?;
-        let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
-        let (table, is_first) = (Arc::new(table), state.networks.is_empty());
+        let table = Arc::new(table);
+
+        let mut state = self.inner.state.lock().await;
+        let mut changes = Changes::default();
+        let is_first = state.networks.is_empty();
         self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
         let mtu = state.network(&table.id)?.record.mtu;
         drop(state);
+
         if is_first {
             self.update_firewall().await;
         }
@@ -201,15 +205,19 @@ impl NodeNet {
         let cached =
             state.networks.get_mut(&table.id).and_then(|network| network.kernel_state.take());
         let is_unchanged = self.open_network(state, table, changes).await?;
-        let updated = match cached.filter(|_| is_unchanged && baseline == Baseline::Cached) {
-            Some(cached) => {
-                state.network_mut(&table.id)?.update_routing(table, cached, changes).await.ok()
-            }
-            None => None,
-        };
+
+        // The incremental update fails if another process has removed an object that it depends on.
+        // The kernel's state is then read instead.
+        let mut updated = None;
+        if let Some(cached) = cached
+            && is_unchanged
+            && baseline == Baseline::Cached
+        {
+            let network = state.network_mut(&table.id)?;
+            updated = network.update_routing(table, cached, changes).await.ok();
+        }
         let (current, replaced) = match updated {
             Some(updated) => updated,
-            // The incremental update fails if another process has removed an object that it depends on.
             None => match self.reconcile_kernel(state, table, changes).await {
                 // An object may also disappear right after it was read, so retry once.
                 Err(NetError::Kernel { .. }) => {
@@ -218,11 +226,17 @@ impl NodeNet {
                 result => result?,
             },
         };
+
         let network = state.network_mut(&table.id)?;
-        if let Some(device) = current.interfaces.vxlan.filter(|_| table.encrypted) {
+        if table.encrypted
+            && let Some(device) = current.interfaces.vxlan
+        {
             self.inner.tunnel.set_network(table, (device, network.ns().clone())).await?;
         }
         network.table = Some(Arc::clone(table));
+
+        // The new routes exist, so the rules can switch to them. Only then are the old ones
+        // removed.
         state.set_network_rules(&table.id, changes).await?;
         let network = state.network_mut(&table.id)?;
         network.remove_replaced(replaced, &current, changes).await?;
@@ -238,17 +252,20 @@ impl NodeNet {
         changes: &mut Changes,
     ) -> Result<(KernelState, ReplacedState)> {
         let mut links = state.network(&table.id)?.links.list().await?;
+
         let initial_change_count = changes.total_count();
         self.repair_veths(state, &table.id, &links, changes).await?;
         self.update_container_routes(state, &table.id, changes).await?;
         if changes.total_count() > initial_change_count {
             links = state.network(&table.id)?.links.list().await?;
         }
+
         let containers = state.local_containers(&table.id);
         let strays = state.stray_veths(&table.id, &links);
         let network = state.network_mut(&table.id)?;
         let observed = ObservedState { containers: &containers, links: &links };
         let reconciled = network.reconcile(&self.inner.host, table, observed, changes).await?;
+
         for stray in strays {
             network.links.delete(&stray).await?;
             changes.record(ObjectKind::Link, stray);
@@ -260,19 +277,23 @@ impl NodeNet {
     pub async fn remove_network(&self, network_id: &str) -> Result<()> {
         validate_id("network", network_id)?;
         self.wait_for_network_deletions(network_id).await;
+
         let mut state = self.inner.state.lock().await;
         if let Some(sandbox_id) = state.attached_sandbox(network_id) {
             let network = network_id.to_owned();
             return Err(NetError::NetworkInUse { network, sandbox: sandbox_id });
         }
+
         let Some(network) = state.networks.remove(network_id) else { return Ok(()) };
         self.set_host_rules(&mut state, &mut Changes::default()).await?;
-        let (vni, encrypted) = (network.record.vni, network.record.encrypted);
+        let vni = network.record.vni;
+        let encrypted = network.record.encrypted;
         network.remove(&self.inner.host, &self.inner.records.network_pin(network_id)).await?;
         if encrypted {
             self.inner.tunnel.remove_network(vni).await?;
         }
         self.inner.records.delete_network(network_id).await?;
+
         if state.networks.is_empty() {
             drop(state);
             self.update_firewall().await;
@@ -300,13 +321,16 @@ impl NodeNet {
     pub fn network_namespace(&self, network_id: &str) -> Option<NetNs> {
         validate_id("network", network_id).ok()?;
         let pin = self.inner.records.network_pin(network_id);
-        NetNs::open(&pin).ok().filter(|_| crate::kernel::netns::is_pinned(&pin))
+        let ns = NetNs::open(&pin).ok()?;
+        // The file may be a mount point on which no namespace is pinned.
+        crate::kernel::netns::is_pinned(&pin).then_some(ns)
     }
 
     /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no backends.
     pub async fn set_ingress(&self, mut ports: Vec<IngressPort>) -> Result<()> {
         ports.sort_unstable();
         ports.dedup();
+
         let mut seen = BTreeSet::new();
         for port in &ports {
             if port.published == 0 || port.target == 0 {
@@ -321,11 +345,13 @@ impl NodeNet {
                 )));
             }
         }
+
         let mut state = self.inner.state.lock().await;
         if state.ingress_ports != ports {
             self.inner.records.update_ingress(&ports).await?;
             state.ingress_ports = ports;
         }
+
         let mut changes = Changes::default();
         if let Some(id) = state.ingress_network_id() {
             state.set_network_rules(&id, &mut changes).await?;
@@ -355,23 +381,24 @@ impl NodeNet {
         table: &NetworkTable,
         changes: &mut Changes,
     ) -> Result<bool> {
-        if let Some(other) = state.networks.values().find(|n| n.conflicts_with(table)) {
-            let (vni, other) = (table.vni, &other.record.id);
-            let id = &table.id;
+        if let Some(other) = state.networks.values().find(|network| network.conflicts_with(table)) {
             return Err(NetError::Invalid(format!(
-                "VNI {vni} of network {id} is already used by network {other}"
+                "VNI {} of network {} is already used by network {}",
+                table.vni, table.id, other.record.id
             )));
         }
+
         let is_new = !state.networks.contains_key(&table.id);
         let mtu = self.inner.underlay.container_mtu(&self.inner.host.links, table, is_new).await?;
         let egress_mtu = self.inner.underlay.egress_limit(table, mtu).await;
-        let new_record =
-            |slot| NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, slot) };
+
         if let Some(network) = state.networks.get_mut(&table.id) {
             if network.ns().pin(&self.inner.records.network_pin(&table.id))? {
                 changes.record(ObjectKind::Namespace, &table.id);
             }
-            let record = new_record(network.record.slot);
+
+            let record =
+                NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, network.record.slot) };
             let is_unchanged = record == network.record;
             if !is_unchanged {
                 self.inner.records.update_network(&record).await?;
@@ -379,9 +406,12 @@ impl NodeNet {
             }
             return Ok(is_unchanged);
         }
-        let used_slots = state.networks.values().map(|n| n.record.slot).collect();
-        let record = new_record(uplink::allocate_slot(&used_slots)?);
+
+        let used_slots = state.networks.values().map(|network| network.record.slot).collect();
+        let slot = uplink::allocate_slot(&used_slots)?;
+        let record = NetworkRecord { egress_mtu, ..NetworkRecord::new(table, mtu, slot) };
         self.inner.records.save_network(&record).await?;
+
         let pin = self.inner.records.network_pin(&table.id);
         let network = Network::open(record, &pin).await?;
         state.networks.insert(table.id.clone(), network);
@@ -407,14 +437,15 @@ impl State {
     }
 
     fn ingress_network_id(&self) -> Option<String> {
-        let mut networks = self.networks.values();
-        networks.find(|n| n.record.ingress).map(|n| n.record.id.clone())
+        let ingress = self.networks.values().find(|network| network.record.ingress)?;
+        Some(ingress.record.id.clone())
     }
 
     /// Returns the ID of any sandbox that is attached to the network.
     fn attached_sandbox(&self, network: &str) -> Option<String> {
-        let attached = |sandbox: &&SandboxState| sandbox.record.is_attached_to(network);
-        self.sandboxes.values().find(attached).map(|sandbox| sandbox.record.id.clone())
+        let sandbox =
+            self.sandboxes.values().find(|sandbox| sandbox.record.is_attached_to(network))?;
+        Some(sandbox.record.id.clone())
     }
 
     /// Returns the link name and attachment of each local container on the network, keyed by address.
@@ -437,15 +468,21 @@ impl State {
     fn stray_veths(&self, network: &str, links: &[Link]) -> Vec<String> {
         let ids = self.sandboxes.keys().chain(self.deleting.keys());
         let expected: BTreeSet<String> = ids.map(|id| naming::veth(network, id)).collect();
-        let names = links.iter().map(|link| &link.name);
-        let is_stray = |n: &&String| n.starts_with(naming::VETH_PREFIX) && !expected.contains(*n);
-        names.filter(is_stray).cloned().collect()
+
+        links
+            .iter()
+            .filter(|link| {
+                link.name.starts_with(naming::VETH_PREFIX) && !expected.contains(&link.name)
+            })
+            .map(|link| link.name.clone())
+            .collect()
     }
 
     /// Applies a network's rules if its table is available.
     async fn set_network_rules(&mut self, id: &str, changes: &mut Changes) -> Result<()> {
         let network = self.network(id)?;
         let Some(table) = &network.table else { return Ok(()) };
+
         let host_ports =
             self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports).collect();
         let node = NodeRuleInputs {

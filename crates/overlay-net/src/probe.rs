@@ -84,22 +84,31 @@ pub(crate) struct Target {
 
 impl Probe {
     pub async fn run(self) -> Result<ProbeReport> {
-        let (marker, spoof_marker): ([u8; MARKER_LEN], [u8; MARKER_LEN]) =
-            (rand::random(), rand::random());
+        let marker: [u8; MARKER_LEN] = rand::random();
         let operation = || "probe network".to_owned();
+
+        // The capture counts the packets in which the marker is readable on the host's links.
         let capture =
             self.host_ns.run(move || Capture::start(&marker)).await?.context(operation)?;
+
         let address = self.node_address;
-        let bind = move || bind(address);
-        let socket = self.ns.run(bind).await?.and_then(UdpSocket::from_std).context(operation)?;
-        let paths = self.targets.iter().map(PathReport::new).collect();
-        let (sent_at, retry) = (vec![None; self.targets.len()], Retry::default());
-        let mut session =
-            ProbeSession { probe: &self, socket, marker, spoof_marker, paths, sent_at, retry };
+        let socket = self.ns.run(move || bind(address)).await?;
+        let socket = socket.and_then(UdpSocket::from_std).context(operation)?;
+
+        let mut session = ProbeSession {
+            probe: &self,
+            socket,
+            marker,
+            spoof_marker: rand::random(),
+            paths: self.targets.iter().map(PathReport::new).collect(),
+            sent_at: vec![None; self.targets.len()],
+            retry: Retry::default(),
+        };
         session.send_spoofed().await?;
         session.check_reachability().await.context(operation)?;
         session.measure_mtu().await.context(operation)?;
         let paths = session.paths;
+
         let captured = tokio::task::spawn_blocking(move || capture.finish()).await;
         let plaintext_packets =
             captured.map_err(io::Error::other).context(operation)?.frames_with_marker;
@@ -142,17 +151,16 @@ impl ProbeSession<'_> {
             self.probe.node_address,
             self.socket.local_addr().map_or(0, |address| address.port()),
         );
-        let (vni, spoof_marker) = (self.probe.vni, self.spoof_marker);
-        let (targets, ports) = (self.probe.targets.clone(), self.probe.spoof_ports);
+        let vni = self.probe.vni;
+        let spoof_marker = self.spoof_marker;
+        let targets = self.probe.targets.clone();
+        let ports = self.probe.spoof_ports;
+
         let send = move || -> io::Result<()> {
             let socket = StdSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
             for Target { underlay, node_address, .. } in &targets {
-                let frame = spoof::frame(
-                    vni,
-                    source,
-                    SocketAddrV4::new(*node_address, ECHO_PORT),
-                    &spoof_marker,
-                );
+                let destination = SocketAddrV4::new(*node_address, ECHO_PORT);
+                let frame = spoof::frame(vni, source, destination, &spoof_marker);
                 for port in ports {
                     // An error means that the frame was rejected, which is the expected result.
                     let _ = socket.send_to(&frame, (*underlay, port));
@@ -160,6 +168,7 @@ impl ProbeSession<'_> {
             }
             Ok(())
         };
+
         for ns in [&self.probe.host_ns, &self.probe.ns] {
             ns.run(send.clone()).await?.context(|| "send spoofed frames".to_owned())?;
         }
@@ -168,14 +177,16 @@ impl ProbeSession<'_> {
 
     /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or no attempt is left.
     async fn check_reachability(&mut self) -> io::Result<()> {
-        let (start, sizes) = (Instant::now(), [MIN_PACKET_SIZE, self.probe.mtu]);
+        let start = Instant::now();
+        let sizes = [MIN_PACKET_SIZE, self.probe.mtu];
+
         loop {
-            let is_pending = |path: &PathReport| path.mtu < self.probe.mtu;
-            let pending: Vec<usize> =
-                (0..self.paths.len()).filter(|n| is_pending(&self.paths[*n])).collect();
+            let pending = self.targets_where(|path| path.mtu < self.probe.mtu);
             if pending.is_empty() || !self.retry.next_attempt() {
+                // The echo of a spoofed frame may still be on its way.
                 return self.receive(SPOOF_TIMEOUT.saturating_sub(start.elapsed())).await;
             }
+
             for batch in pending.chunks(BATCH_SIZE / sizes.len()) {
                 for target in batch {
                     for size in sizes {
@@ -191,9 +202,9 @@ impl ProbeSession<'_> {
     /// Discovers the path MTU to peers that did not echo an MTU-size packet. Each step tries evenly spaced sizes above
     /// the largest confirmed size, and the next step searches the remaining gap.
     async fn measure_mtu(&mut self) -> io::Result<()> {
-        let is_limited = |path: &PathReport| path.round_trip.is_some() && path.mtu < self.probe.mtu;
-        let limited: Vec<usize> =
-            (0..self.paths.len()).filter(|n| is_limited(&self.paths[*n])).collect();
+        let limited =
+            self.targets_where(|path| path.round_trip.is_some() && path.mtu < self.probe.mtu);
+
         let mut search_range = self.probe.mtu - MIN_PACKET_SIZE;
         while search_range > 1 && !limited.is_empty() {
             let step = search_range.div_ceil(SIZES_PER_STEP);
@@ -208,6 +219,11 @@ impl ProbeSession<'_> {
             search_range = step;
         }
         Ok(())
+    }
+
+    /// Returns the indexes of the targets whose results so far satisfy `predicate`.
+    fn targets_where(&self, predicate: impl Fn(&PathReport) -> bool) -> Vec<usize> {
+        (0..self.paths.len()).filter(|target| predicate(&self.paths[*target])).collect()
     }
 
     /// Sends a packet of `size` bytes to a target.
@@ -226,16 +242,23 @@ impl ProbeSession<'_> {
         let mut response = vec![0; usize::from(u16::MAX)];
         while let Ok(received) = timeout_at(deadline, self.socket.recv_from(&mut response)).await {
             let (length, from) = received?;
-            let is_sender = |target: &Target| IpAddr::V4(target.node_address) == from.ip();
-            let Some(target) = self.probe.targets.iter().position(is_sender) else { continue };
-            let (path, size) = (&mut self.paths[target], (length + HEADERS_LEN) as u32);
+            let sender = self
+                .probe
+                .targets
+                .iter()
+                .position(|target| IpAddr::V4(target.node_address) == from.ip());
+            let Some(target) = sender else { continue };
+
+            let path = &mut self.paths[target];
+            let size = (length + HEADERS_LEN) as u32;
             if response[..length].starts_with(&self.spoof_marker) {
                 path.accepts_spoofed = true;
             } else if response[..length].starts_with(&self.marker)
                 && size > path.mtu
                 && let Some(sent_at) = self.sent_at[target]
             {
-                self.retry.record_response(*path.round_trip.get_or_insert(sent_at.elapsed()));
+                let round_trip = *path.round_trip.get_or_insert(sent_at.elapsed());
+                self.retry.record_response(round_trip);
                 path.mtu = size;
             }
         }

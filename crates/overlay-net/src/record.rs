@@ -79,16 +79,14 @@ impl SandboxRecord {
         let mappings = self.id_layout.as_ref()?.mappings();
         Some(NewUserns { owner, mappings })
     }
-}
 
-impl SandboxRecord {
     /// Returns the attachments in the order they were added.
     pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
         self.links.iter().flatten()
     }
 
     pub fn is_attached_to(&self, network: &str) -> bool {
-        self.attachments().any(|a| a.network_id == network)
+        self.attachments().any(|attachment| attachment.network_id == network)
     }
 
     /// Returns the interface name of the link at `position`.
@@ -101,22 +99,24 @@ impl SandboxRecord {
     pub fn attach(&mut self, attachment: Attachment, reserved: &[String]) -> Result<()> {
         // New links are appended so that the default route does not change.
         let position = self.links.len();
-        let positions = (0..position).filter(|at| self.links[*at].is_some());
-        let mut used: BTreeSet<String> = positions.map(|at| self.interface_name(at)).collect();
-        used.insert("lo".to_owned());
-        let generate = |prefix: &str, preferred: usize| {
-            let mut names = [preferred].into_iter().chain(0..).map(|n| format!("{prefix}{n}"));
-            names.find(|name| !used.contains(name) && !reserved.contains(name)).unwrap_or_default()
-        };
+        let mut used = BTreeSet::from(["lo".to_owned()]);
+        for (index, link) in self.links.iter().enumerate() {
+            if link.is_some() {
+                used.insert(self.interface_name(index));
+            }
+        }
+
+        let is_free = |name: &String| !used.contains(name) && !reserved.contains(name);
         let name = match &attachment.interface.name {
-            InterfaceName::Default => generate(naming::ETH_PREFIX, position),
-            InterfaceName::Prefix(prefix) => generate(prefix, 0),
+            InterfaceName::Default => generate_name(naming::ETH_PREFIX, position, is_free),
+            InterfaceName::Prefix(prefix) => generate_name(prefix, 0, is_free),
             InterfaceName::Exact(name) if used.contains(name) => {
                 let message = format!("error renaming interface to {name}: file exists");
                 return Err(NetError::Invalid(message));
             }
             InterfaceName::Exact(name) => name.clone(),
         };
+
         self.links.push(Some(attachment));
         self.names.insert(position, name);
         Ok(())
@@ -124,10 +124,23 @@ impl SandboxRecord {
 
     /// Removes an attachment. The remaining links keep their positions.
     pub fn detach(&mut self, attachment: &Attachment) {
-        self.links.iter_mut().for_each(|link| drop(link.take_if(|other| other == attachment)));
+        for link in &mut self.links {
+            if link.as_ref() == Some(attachment) {
+                *link = None;
+            }
+        }
+
+        // Trailing positions become available again.
         let new_len = self.links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
         self.links.truncate(new_len);
     }
+}
+
+/// Returns `prefix` with the `preferred` number if that name is free, or else with the lowest
+/// number for which it is.
+fn generate_name(prefix: &str, preferred: usize, is_free: impl Fn(&String) -> bool) -> String {
+    let numbers = std::iter::once(preferred).chain(0..);
+    numbers.map(|number| format!("{prefix}{number}")).find(is_free).unwrap_or_default()
 }
 
 /// Mapping from a host port to a container.
@@ -313,6 +326,7 @@ impl RecordStore {
     /// be written before they are created, or a crash would orphan them.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
         let bytes = encode(&path, value)?;
+
         let mut pending = self.pending_writes.lock().await;
         pending.remove(&path);
         if let Err(error) = write(&path, bytes.clone()).await {
@@ -331,7 +345,9 @@ impl RecordStore {
     }
 
     async fn load_all<T: DeserializeOwned>(&self, kind: &str) -> Result<Vec<T>> {
-        let (dir, prefix) = (self.dir.join("state"), format!("{kind}-"));
+        let dir = self.dir.join("state");
+        let prefix = format!("{kind}-");
+
         let mut records = Vec::new();
         for name in list_file_names(&dir).await? {
             if name.starts_with(&prefix) && name.ends_with(".json") {

@@ -10,7 +10,9 @@ pub(crate) mod sandbox;
 
 use std::net::Ipv4Addr;
 
-use crate::netfilter::batch::{DataType, INET_PROTO, INET_SERVICE, IPV4_ADDR};
+use crate::netfilter::batch::{
+    DataType, Element, ElementData, INET_PROTO, INET_SERVICE, IPV4_ADDR,
+};
 use crate::table::Protocol;
 
 const PROTOCOL_PORT: DataType = INET_PROTO.concat(INET_SERVICE);
@@ -28,4 +30,9 @@ fn address_port(address: Ipv4Addr, port: u16) -> Vec<u8> {
     bytes.extend(port.to_be_bytes());
     bytes.extend([0; 2]);
     bytes
+}
+
+/// Encodes the elements of an [`IPV4_ADDR`] set.
+fn address_elements<'a>(addresses: impl IntoIterator<Item = &'a Ipv4Addr>) -> Vec<Element> {
+    addresses.into_iter().map(|address| (address.octets().to_vec(), ElementData::None)).collect()
 }

@@ -178,10 +178,9 @@ pub struct Attachment {
 impl Attachment {
     /// Creates an attachment with a single address.
     pub fn new(network_id: impl Into<String>, address: impl Into<IpAddr>) -> Self {
-        let (network_id, address) = (network_id.into(), address.into());
         Self {
-            network_id,
-            address,
+            network_id: network_id.into(),
+            address: address.into(),
             mac: None,
             extra: Vec::new(),
             interface: InterfaceOptions::default(),
@@ -301,10 +300,14 @@ impl NetworkTable {
     /// Validates the table. The error identifies the invalid value.
     pub(crate) fn validate(&self) -> Result<()> {
         validate_id("network", &self.id)?;
+        self.validate_settings()?;
+        self.validate_addresses()
+    }
+
+    fn validate_settings(&self) -> Result<()> {
         if self.vni > MAX_VNI {
-            return Err(
-                self.invalid_error(format!("invalid VNI {}: expected 0 to {MAX_VNI}", self.vni))
-            );
+            let reason = format!("invalid VNI {}: expected 0 to {MAX_VNI}", self.vni);
+            return Err(self.invalid_error(reason));
         }
         if self.vni == 0 && !self.peers.is_empty() {
             return Err(self.invalid_error("a network with peers requires a VNI".to_owned()));
@@ -312,6 +315,7 @@ impl NetworkTable {
         if self.vni == 0 && self.encrypted {
             return Err(self.invalid_error("a node-local network cannot be encrypted".to_owned()));
         }
+
         let size: u64 = self.subnets().map(|subnet| 1_u64 << (32 - subnet.prefix_len())).sum();
         if self.ingress && size > MAX_INGRESS_ADDRESSES {
             let reason = format!(
@@ -319,39 +323,44 @@ impl NetworkTable {
             );
             return Err(self.invalid_error(reason));
         }
+
         if let Some(mtu) = self.mtu
             && !MTU_RANGE.contains(&mtu)
         {
             let (min, max) = MTU_RANGE.into_inner();
             return Err(self.invalid_error(format!("invalid MTU {mtu}: expected {min} to {max}")));
         }
-        if let Some(ipv6) = self.ipv6
-            && (ipv6.subnet.prefix_len() > MAX_IPV6_PREFIX_LEN
-                || !ipv6.subnet.contains(&ipv6.gateway))
+
+        if let Some(Ipv6Subnet { subnet, gateway }) = self.ipv6
+            && (subnet.prefix_len() > MAX_IPV6_PREFIX_LEN || !subnet.contains(&gateway))
         {
-            let (subnet, gateway) = (ipv6.subnet, ipv6.gateway);
             let reason =
                 format!("IPv6 subnet {subnet} must be /96 or larger and contain gateway {gateway}");
             return Err(self.invalid_error(reason));
         }
-        for (label, address) in [("gateway", self.gateway), ("node address", self.node_address)] {
-            self.ensure_in_subnet(label, address)?;
-        }
+        Ok(())
+    }
+
+    fn validate_addresses(&self) -> Result<()> {
+        self.ensure_in_subnet("gateway", self.gateway)?;
+        self.ensure_in_subnet("node address", self.node_address)?;
+
         let mut nodes = BTreeSet::new();
         for peer in &self.peers {
             self.ensure_in_subnet("node address", peer.node_address)?;
             require_ipv4("data path", peer.underlay)?;
             nodes.insert(peer.node_address);
         }
-        for endpoint in &self.endpoints {
-            self.ensure_in_subnet("endpoint", endpoint.address)?;
-            if !nodes.contains(&endpoint.node_address) {
-                let (address, node) = (endpoint.address, endpoint.node_address);
-                return Err(self.invalid_error(format!(
-                    "endpoint {address} is on node {node}, which is not a peer"
-                )));
+
+        for &RemoteEndpoint { address, node_address } in &self.endpoints {
+            self.ensure_in_subnet("endpoint", address)?;
+            if !nodes.contains(&node_address) {
+                let reason =
+                    format!("endpoint {address} is on node {node_address}, which is not a peer");
+                return Err(self.invalid_error(reason));
             }
         }
+
         for vip in &self.vips {
             self.ensure_in_subnet("virtual address", vip.address)?;
             if let Some(idle) = vip.balance.idle_timeout_secs
@@ -369,9 +378,10 @@ impl NetworkTable {
         if self.subnets().any(|subnet| subnet.contains(&address)) {
             return Ok(());
         }
+
         let subnets: Vec<String> = self.subnets().map(|subnet| subnet.to_string()).collect();
-        Err(self
-            .invalid_error(format!("{label} {address} is not in subnet {}", subnets.join(", "))))
+        let reason = format!("{label} {address} is not in subnet {}", subnets.join(", "));
+        Err(self.invalid_error(reason))
     }
 
     fn invalid_error(&self, reason: String) -> NetError {
@@ -381,11 +391,13 @@ impl NetworkTable {
 
 /// Rejects IDs that are not safe to use as file names.
 pub(crate) fn validate_id(kind: &str, id: &str) -> Result<()> {
-    let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    let is_well_formed = !id.is_empty() && id.len() <= MAX_ID_LEN && !id.starts_with('.');
-    if is_well_formed && id.chars().all(is_valid_char) {
+    let has_valid_length = (1..=MAX_ID_LEN).contains(&id.len());
+    let has_valid_chars =
+        id.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'));
+    if has_valid_length && has_valid_chars && !id.starts_with('.') {
         return Ok(());
     }
+
     Err(NetError::Invalid(format!(
         "invalid {kind} ID {id:?}: expected 1 to {MAX_ID_LEN} letters, digits, '-', '_' or '.'"
     )))

@@ -82,6 +82,7 @@ impl Tunnel {
     /// previous daemon.
     pub fn new(launcher: Launcher, keyring: Keyring, restored_vnis: Vec<u32>) -> Self {
         let Launcher { command, dir, host_ns } = launcher;
+
         let exited = Arc::new(Notify::new());
         let notify = exited.clone();
         let supervisor = Supervisor::new(command)
@@ -89,6 +90,7 @@ impl Tunnel {
                 host_ns.run_blocking(move || command.spawn()).map_err(io::Error::other)?
             })
             .on_exit(move || notify.notify_one());
+
         let instance = Instance::new(supervisor, dir.join(SOCKET_NAME));
         let process = Arc::new(Mutex::new(Process::new(instance, restored_vnis)));
         Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
@@ -103,17 +105,20 @@ impl Tunnel {
         records: &RecordStore,
     ) -> Result<Vec<TunnelKey>> {
         let mut keyring = self.keyring.lock().await;
-        if let Some(epoch) = mesh.secrets.iter().map(|secret| secret.epoch).max() {
+        if let Some(newest) = mesh.secrets.iter().map(|secret| secret.epoch).max() {
+            // Each peer has reached the epoch of its newest key.
             let peer_epochs =
-                mesh.peers.iter().filter_map(|p| p.keys.iter().map(|key| key.epoch).max());
-            let epochs = Epochs { newest: epoch, slowest_node: peer_epochs.min().unwrap_or(epoch) };
+                mesh.peers.iter().filter_map(|peer| peer.keys.iter().map(|key| key.epoch).max());
+            let epochs = Epochs { newest, slowest_node: peer_epochs.min().unwrap_or(newest) };
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             if keyring.rotate(epochs, now, rand::random::<[u8; KEY_LEN]>) {
                 records.update_keyring(&keyring).await?;
             }
+
             let desired = plan::desired_mesh(local, mesh, &keyring, now);
             self.with_process(move |process| process.set_mesh(desired)).await?;
         }
+
         Ok(keyring.keys.iter().map(KeyringEntry::node_key).collect())
     }
 
@@ -129,6 +134,7 @@ impl Tunnel {
         if self.keyring.lock().await.keys.is_empty() {
             return Err(NetError::SecretUnavailable(table.name.clone()));
         }
+
         let desired = plan::desired_network(table);
         self.with_process(move |process| process.set_network(desired, device)).await
     }

@@ -12,6 +12,7 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
     for (chain, handle) in &edit.old_jumps {
         batch.delete_rule(chain, *handle);
     }
+
     match &edit.goal {
         Goal::Install { jumps, isolates_docker, .. } => {
             batch.add_chain(USER_CHAIN);
@@ -20,6 +21,7 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
             for rule in forward_rules(edit.is_iptables, *isolates_docker) {
                 batch.add_rule(FORWARD_CHAIN, Position::Last, &rule);
             }
+
             for jump in jumps {
                 if jump.adds_chain {
                     batch.add_forward_chain(&jump.chain);
@@ -36,6 +38,7 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
             }
         }
     }
+
     batch.finish()
 }
 
@@ -43,12 +46,14 @@ pub(super) fn batch(family: u8, edit: &Edit) -> Batch {
 fn forward_rules(is_iptables: bool, isolates_docker: bool) -> Vec<Rule> {
     let outbound = || Rule::new().iifname_prefix(UPLINK_PREFIX);
     let inbound = || Rule::new().oifname_prefix(UPLINK_PREFIX);
+
     let mut rules =
         vec![outbound().counter().jump(USER_CHAIN), inbound().counter().jump(USER_CHAIN)];
     if isolates_docker {
         rules.push(outbound().counter().jump(DOCKER_ISOLATION_CHAIN));
     }
     rules.push(outbound().counter().accept());
+
     if is_iptables {
         rules.push(inbound().xt_established_or_dnat().counter().accept());
     } else {

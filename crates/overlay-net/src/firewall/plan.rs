@@ -79,6 +79,7 @@ impl Action {
 impl Forwarding {
     /// Returns sample packets of outbound connections, their replies and connections to published ports.
     pub(super) fn packets(&self) -> Vec<Packet> {
+        // Each end is an interface and an address.
         let uplink = Some(Interface { name: naming::uplink(""), index: 0 });
         let container = (uplink, Some(uplink::network_end(0)));
         let external = (self.external.clone(), Some(EXTERNAL_HOST));
@@ -87,17 +88,20 @@ impl Forwarding {
             (&external, &container, Connection::Established),
             (&external, &container, Connection::Translated),
         ];
+
         let mut packets = Vec::new();
-        for (from, to, connection) in flows {
-            packets.extend([Protocol::Tcp, Protocol::Udp].map(|protocol| Packet {
-                input: from.0.clone(),
-                output: to.0.clone(),
-                source: from.1,
-                destination: to.1,
-                protocol,
-                port: None,
-                connection,
-            }));
+        for ((input, source), (output, destination), connection) in flows {
+            for protocol in [Protocol::Tcp, Protocol::Udp] {
+                packets.push(Packet {
+                    input: input.clone(),
+                    output: output.clone(),
+                    source: *source,
+                    destination: *destination,
+                    protocol,
+                    port: None,
+                    connection,
+                });
+            }
         }
         packets
     }
@@ -107,40 +111,59 @@ impl Forwarding {
 /// not drop the traffic is left alone, unless it has a [`USER_CHAIN`] that must take effect.
 pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     let packets = forwarding.packets();
-    let drops =
-        |chain: &str, packet: &Packet| table.drops(chain, packet, Uncertain::Skip, USER_CHAIN);
-    let base_chains = || table.base_chains(libc::NF_INET_FORWARD);
     if table.name.starts_with(FIREWALLD_TABLE) {
-        // The zone affects only outbound connections. firewalld accepts translated connections by default.
-        let mut outbound = packets.iter().filter(|packet| packet.connection == Connection::New);
-        let is_blocked = outbound.any(|packet| base_chains().any(|chain| drops(chain, packet)));
-        return (is_blocked && table.name == FIREWALLD_TABLE).then_some(Action::JoinZone);
+        return allow_in_firewalld(table, packets);
     }
+
     let has_user_chain = table.chains.contains_key(USER_CHAIN);
     // The isolation would block all outbound traffic if the host's external interface is one of Docker's bridges.
     let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
         && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
-    // A missing accept rule is detected by its effect.
-    let count_jumps = |target: &str| {
-        table.rules(FORWARD_CHAIN).iter().filter(|rule| rule.jump_target() == Some(target)).count()
-    };
-    let is_complete = count_jumps(USER_CHAIN) == USER_JUMPS
-        && count_jumps(DOCKER_ISOLATION_CHAIN) == usize::from(isolates_docker);
-    let needs_jump = |chain: &&str| {
+    // Only the jumps are counted. If an accept rule is missing, a sample packet is dropped below.
+    let is_complete = count_jumps(table, USER_CHAIN) == USER_JUMPS
+        && count_jumps(table, DOCKER_ISOLATION_CHAIN) == usize::from(isolates_docker);
+
+    let mut chains = Vec::new();
+    for chain in table.base_chains(libc::NF_INET_FORWARD) {
         let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
-        (has_user_chain && !is_installed) || packets.iter().any(|packet| drops(chain, packet))
-    };
-    let mut chains: Vec<&str> = base_chains().filter(needs_jump).collect();
+        if (has_user_chain && !is_installed) || drops_any(table, chain, &packets) {
+            chains.push(chain);
+        }
+    }
     // `iptables-nft` creates a built-in chain only when it is first used.
-    if has_user_chain && base_chains().next().is_none() {
+    if has_user_chain && table.base_chains(libc::NF_INET_FORWARD).next().is_none() {
         chains.push("FORWARD");
     }
     if chains.is_empty() {
         return None;
     }
+
     let jumps = chains.iter().map(|chain| new_jump(table, chain)).collect();
     let goal = Goal::Install { jumps, adds_user_chain: !has_user_chain, isolates_docker };
     Some(edit(table, &chains, goal))
+}
+
+/// Returns the change for one of firewalld's tables. Its temporary tables are left alone.
+fn allow_in_firewalld(table: &Table, mut packets: Vec<Packet>) -> Option<Action> {
+    if table.name != FIREWALLD_TABLE {
+        return None;
+    }
+
+    // The zone affects only outbound connections. firewalld accepts translated connections by
+    // default.
+    packets.retain(|packet| packet.connection == Connection::New);
+    let is_blocked =
+        table.base_chains(libc::NF_INET_FORWARD).any(|chain| drops_any(table, chain, &packets));
+    is_blocked.then_some(Action::JoinZone)
+}
+
+fn drops_any(table: &Table, chain: &str, packets: &[Packet]) -> bool {
+    packets.iter().any(|packet| table.drops(chain, packet, Uncertain::Skip, USER_CHAIN))
+}
+
+/// Returns the number of rules in [`FORWARD_CHAIN`] that jump to `target`.
+fn count_jumps(table: &Table, target: &str) -> usize {
+    table.rules(FORWARD_CHAIN).iter().filter(|rule| rule.jump_target() == Some(target)).count()
 }
 
 /// Returns the change that undoes [`allow`]. The administrator's rules are kept.
@@ -151,30 +174,45 @@ pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
     if !table.chains.contains_key(FORWARD_CHAIN) {
         return None;
     }
-    let others = table.chains.iter().filter(|(name, _)| *name != FORWARD_CHAIN);
-    let mut other_rules = others.flat_map(|(_, chain)| &chain.rules);
-    let deletes_user_chain = table.chains.get(USER_CHAIN).is_some_and(|c| c.rules.is_empty())
-        && !other_rules.any(|rule| rule.jump_target() == Some(USER_CHAIN));
+
+    // The user chain is deleted only if the administrator has neither filled it nor jumped to it.
+    let is_empty = table.chains.get(USER_CHAIN).is_some_and(|chain| chain.rules.is_empty());
+    let is_referenced = table
+        .chains
+        .iter()
+        .filter(|(name, _)| *name != FORWARD_CHAIN)
+        .flat_map(|(_, chain)| &chain.rules)
+        .any(|rule| rule.jump_target() == Some(USER_CHAIN));
+    let deletes_user_chain = is_empty && !is_referenced;
+
     let chains: Vec<&str> = table.base_chains(libc::NF_INET_FORWARD).collect();
     Some(edit(table, &chains, Goal::Remove { deletes_user_chain }))
 }
 
 /// Returns whether `table` is firewalld's and passes forwarded packets to the chain of [`FIREWALLD_ZONE`].
 pub(super) fn uses_own_zone(table: &Table) -> bool {
+    if table.name != FIREWALLD_TABLE {
+        return false;
+    }
+
     let zone_chain = format!("filter_FWD_{FIREWALLD_ZONE}");
-    let enters_zone = |rule: &Rule| match &rule.verdict {
+    table.chains.values().flat_map(|chain| &chain.rules).any(|rule| match &rule.verdict {
         Some(Verdict::Jump(chain) | Verdict::Goto(chain)) => *chain == zone_chain,
         _ => false,
-    };
-    table.name == FIREWALLD_TABLE && table.chains.values().flat_map(|c| &c.rules).any(enters_zone)
+    })
 }
 
 /// Returns whether `iptables` manages the table, judging by the names of its tables and built-in chains.
 pub(super) fn is_iptables(table: &Table) -> bool {
-    table.backend != Backend::Inet
-        && matches!(table.name.as_str(), "filter" | "mangle" | "security")
-        && (["INPUT", "FORWARD", "OUTPUT"].iter().any(|chain| table.chains.contains_key(*chain))
-            || table.chains.values().all(|chain| chain.hook.is_none()))
+    if table.backend == Backend::Inet
+        || !matches!(table.name.as_str(), "filter" | "mangle" | "security")
+    {
+        return false;
+    }
+
+    let has_builtin_chain =
+        ["INPUT", "FORWARD", "OUTPUT"].iter().any(|chain| table.chains.contains_key(*chain));
+    has_builtin_chain || table.chains.values().all(|chain| chain.hook.is_none())
 }
 
 fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
@@ -183,18 +221,26 @@ fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
         let jumps = table.rules(chain).iter().filter(|rule| is_own_jump(rule));
         old_jumps.extend(jumps.map(|rule| ((*chain).to_owned(), rule.handle)));
     }
-    let (backend, is_iptables) = (table.backend, is_iptables(table));
-    Action::Edit(Edit { backend, table: table.name.clone(), is_iptables, old_jumps, goal })
+
+    Action::Edit(Edit {
+        backend: table.backend,
+        table: table.name.clone(),
+        is_iptables: is_iptables(table),
+        old_jumps,
+        goal,
+    })
 }
 
 /// Places the jump after Docker's, which Docker inserts at the start of the chain. `DOCKER-USER` and the isolation of
 /// Docker's containers then apply regardless of which daemon started first.
 fn new_jump(table: &Table, chain: &str) -> Jump {
-    let is_docker_jump = |rule: &&Rule| {
-        rule.jump_target().is_some_and(|target| target.starts_with(DOCKER_CHAIN_PREFIX))
-    };
-    let after = table.rules(chain).iter().rfind(is_docker_jump).map(|rule| rule.handle);
+    let after =
+        table.rules(chain).iter().rfind(|rule| is_docker_jump(rule)).map(|rule| rule.handle);
     Jump { chain: chain.to_owned(), after, adds_chain: !table.chains.contains_key(chain) }
+}
+
+fn is_docker_jump(rule: &Rule) -> bool {
+    rule.jump_target().is_some_and(|target| target.starts_with(DOCKER_CHAIN_PREFIX))
 }
 
 fn is_own_jump(rule: &Rule) -> bool {

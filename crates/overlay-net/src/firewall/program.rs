@@ -53,9 +53,13 @@ fn restore_script(edit: &Edit) -> String {
     // Declaring the chain creates or flushes it.
     let mut lines = vec![format!("*{}", edit.table), format!(":{FORWARD_CHAIN} - [0:0]")];
     lines.extend(edit.old_jumps.iter().map(|(chain, _)| format!("-D {chain} -j {FORWARD_CHAIN}")));
+
     match &edit.goal {
         Goal::Install { jumps, adds_user_chain, isolates_docker } => {
-            lines.extend(adds_user_chain.then(|| format!("-N {USER_CHAIN}")));
+            if *adds_user_chain {
+                lines.push(format!("-N {USER_CHAIN}"));
+            }
+
             let states = "-m conntrack --ctstate RELATED,ESTABLISHED,DNAT";
             lines.extend([
                 format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j {USER_CHAIN}"),
@@ -69,6 +73,7 @@ fn restore_script(edit: &Edit) -> String {
                 format!("-A {FORWARD_CHAIN} -i {UPLINK_PREFIX}+ -j ACCEPT"),
                 format!("-A {FORWARD_CHAIN} -o {UPLINK_PREFIX}+ {states} -j ACCEPT"),
             ]);
+
             for jump in jumps {
                 // Legacy handles are rule numbers, which shift when the old jumps are deleted.
                 let after = jump.after.unwrap_or(0);
@@ -79,9 +84,12 @@ fn restore_script(edit: &Edit) -> String {
         }
         Goal::Remove { deletes_user_chain } => {
             lines.push(format!("-X {FORWARD_CHAIN}"));
-            lines.extend(deletes_user_chain.then(|| format!("-X {USER_CHAIN}")));
+            if *deletes_user_chain {
+                lines.push(format!("-X {USER_CHAIN}"));
+            }
         }
     }
+
     lines.join("\n") + "\nCOMMIT\n"
 }
 
@@ -91,16 +99,20 @@ async fn run(ns: &NetNs, program: &str, args: &[&str], input: &str) -> Result<()
     let mut command = Command::new(program);
     command.args(args).env_remove("NOTIFY_SOCKET").kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+
+    // The child inherits the namespace of the thread that spawns it, which is not a runtime thread.
     let runtime = Handle::current();
     let spawn = move || {
         let _guard = runtime.enter();
         command.spawn()
     };
     let mut child = ns.run(spawn).await?.context(operation)?;
+
     if let Some(mut stdin) = child.stdin.take() {
         // If the program exits without reading, its status explains why.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
+
     let result = match timeout(TIMEOUT, child.wait_with_output()).await {
         Ok(Ok(output)) if output.status.success() => Ok(()),
         Ok(Ok(output)) => {

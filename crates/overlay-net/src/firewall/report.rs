@@ -44,26 +44,45 @@ pub(crate) fn blocks(
     forwarding: &Forwarding,
     listeners: &[Listener],
 ) -> Vec<FirewallBlock> {
-    let drops =
-        |chain: &str, packet: &Packet| table.drops(chain, packet, Uncertain::Allow, USER_CHAIN);
     let mut blocks = Vec::new();
-    for chain in table.base_chains(libc::NF_INET_FORWARD).filter(|_| forwarding.is_needed) {
-        if forwarding.packets().iter().any(|packet| drops(chain, packet)) {
-            blocks.push(FirewallBlock { forwarding: true, ..identify(table, chain) });
+
+    if forwarding.is_needed {
+        let packets = forwarding.packets();
+        for chain in table.base_chains(libc::NF_INET_FORWARD) {
+            if packets.iter().any(|packet| drops(table, chain, packet)) {
+                blocks.push(FirewallBlock { forwarding: true, ..identify(table, chain) });
+            }
         }
     }
+
     for chain in table.base_chains(libc::NF_INET_LOCAL_IN) {
-        let blocked_ports = |protocol: Protocol| -> Vec<u16> {
-            let listeners = listeners.iter().filter(|listener| listener.protocol == protocol);
-            let blocked = listeners.filter(|l| l.packets().any(|packet| drops(chain, &packet)));
-            blocked.map(|listener| listener.port).collect()
-        };
-        let (tcp_ports, udp_ports) = (blocked_ports(Protocol::Tcp), blocked_ports(Protocol::Udp));
+        let tcp_ports = blocked_ports(table, chain, listeners, Protocol::Tcp);
+        let udp_ports = blocked_ports(table, chain, listeners, Protocol::Udp);
         if !tcp_ports.is_empty() || !udp_ports.is_empty() {
             blocks.push(FirewallBlock { tcp_ports, udp_ports, ..identify(table, chain) });
         }
     }
+
     blocks
+}
+
+/// Returns the ports of `protocol` that at least one of their senders cannot reach.
+fn blocked_ports(
+    table: &Table,
+    chain: &str,
+    listeners: &[Listener],
+    protocol: Protocol,
+) -> Vec<u16> {
+    listeners
+        .iter()
+        .filter(|listener| listener.protocol == protocol)
+        .filter(|listener| listener.packets().any(|packet| drops(table, chain, &packet)))
+        .map(|listener| listener.port)
+        .collect()
+}
+
+fn drops(table: &Table, chain: &str, packet: &Packet) -> bool {
+    table.drops(chain, packet, Uncertain::Allow, USER_CHAIN)
 }
 
 impl Listener {
@@ -80,15 +99,23 @@ impl Listener {
     }
 }
 
+/// Returns a block that names the chain and its program, and no traffic yet.
 fn identify(table: &Table, chain: &str) -> FirewallBlock {
-    let (program, chain) = match table.backend.family() {
-        _ if table.name.starts_with(FIREWALLD_TABLE) => ("firewall-cmd", chain.to_owned()),
-        _ if table.chains.contains_key(UFW_CHAIN) => ("ufw", chain.to_owned()),
-        Some((_, family)) if !is_iptables(table) => {
-            ("nft", format!("{family} {} {chain}", table.name))
-        }
-        _ if table.backend == Backend::Legacy => ("iptables-legacy", chain.to_owned()),
-        _ => ("iptables", chain.to_owned()),
+    let mut chain = chain.to_owned();
+    let program = if table.name.starts_with(FIREWALLD_TABLE) {
+        "firewall-cmd"
+    } else if table.chains.contains_key(UFW_CHAIN) {
+        "ufw"
+    } else if let Some((_, family)) = table.backend.family()
+        && !is_iptables(table)
+    {
+        chain = format!("{family} {} {chain}", table.name);
+        "nft"
+    } else if table.backend == Backend::Legacy {
+        "iptables-legacy"
+    } else {
+        "iptables"
     };
+
     FirewallBlock { program, chain, ..FirewallBlock::default() }
 }

@@ -40,17 +40,33 @@ pub struct CaptureStats {
     pub frames_with_marker: u64,
 }
 
+impl CaptureStats {
+    fn count(&mut self, frame: &[u8], marker: &Finder<'_>) {
+        self.frames += 1;
+        if marker.find(frame).is_some() {
+            self.frames_with_marker += 1;
+        }
+    }
+}
+
 impl Capture {
     /// Starts capturing in the calling thread's namespace.
     pub fn start(marker: &[u8]) -> io::Result<Self> {
-        let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
-        let socket = socket(AddressFamily::Packet, raw, cloexec, SockProtocol::EthAll)?;
+        let socket = socket(
+            AddressFamily::Packet,
+            SockType::Raw,
+            SockFlag::SOCK_CLOEXEC,
+            SockProtocol::EthAll,
+        )?;
         setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::milliseconds(POLL_INTERVAL_MS))?;
         setsockopt(&socket, sockopt::RcvBufForce, &RECV_BUFFER_SIZE)?;
+
         let stop = Arc::new(AtomicBool::new(false));
-        let (finder, stop_flag) = (Finder::new(marker).into_owned(), stop.clone());
-        let run = move || read_frames(&socket, &finder, &stop_flag);
-        let thread = thread::Builder::new().name("capture".to_owned()).spawn(run)?;
+        let stop_flag = stop.clone();
+        let finder = Finder::new(marker).into_owned();
+        let thread = thread::Builder::new()
+            .name("capture".to_owned())
+            .spawn(move || read_frames(&socket, &finder, &stop_flag))?;
         Ok(Self { stop, thread: Some(thread) })
     }
 
@@ -70,22 +86,24 @@ impl Drop for Capture {
 
 /// Reads frames until `stop` is set and the socket buffer is drained.
 fn read_frames(socket: &OwnedFd, marker: &Finder<'_>, stop: &AtomicBool) -> CaptureStats {
-    let (mut frame, mut stats) = (vec![0; MAX_FRAME_SIZE], CaptureStats::default());
-    let mut read = |flags| -> nix::Result<()> {
-        let length = recv(socket.as_raw_fd(), &mut frame, flags)?;
-        stats.frames += 1;
-        stats.frames_with_marker += u64::from(marker.find(&frame[..length]).is_some());
-        Ok(())
-    };
+    let mut frame = vec![0; MAX_FRAME_SIZE];
+    let mut stats = CaptureStats::default();
+
     while !stop.load(Ordering::Relaxed) {
         // Fails on a timeout, and once for each link that goes down.
-        let _ = read(MsgFlags::empty());
-    }
-    let stopped_at = Instant::now();
-    while stopped_at.elapsed() < DRAIN_TIMEOUT {
-        if read(MsgFlags::MSG_DONTWAIT) == Err(Errno::EAGAIN) {
-            break;
+        if let Ok(length) = recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()) {
+            stats.count(&frame[..length], marker);
         }
     }
+
+    let stopped_at = Instant::now();
+    while stopped_at.elapsed() < DRAIN_TIMEOUT {
+        match recv(socket.as_raw_fd(), &mut frame, MsgFlags::MSG_DONTWAIT) {
+            Ok(length) => stats.count(&frame[..length], marker),
+            Err(Errno::EAGAIN) => break,
+            Err(_) => {}
+        }
+    }
+
     stats
 }

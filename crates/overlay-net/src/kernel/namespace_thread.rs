@@ -43,6 +43,7 @@ impl ThreadPool {
         if let Some((_, sender)) = idle {
             return sender.send(job).map_err(|_| io::Error::other("idle thread has exited"));
         }
+
         let builder = thread::Builder::new().name("netns".to_owned());
         builder.spawn(move || self.run(job)).map(drop)
     }
@@ -61,21 +62,26 @@ impl ThreadPool {
     fn wait_for_job(&self) -> Option<Job> {
         let id = thread::current().id();
         let receiver = self.register(id)?;
-        receiver.recv_timeout(IDLE_TIMEOUT).ok().or_else(|| {
-            self.idle.lock().retain(|(other, _)| *other != id);
-            // Fails at once, unless a caller took the sender first and is about to send its job.
-            receiver.recv().ok()
-        })
+        if let Ok(job) = receiver.recv_timeout(IDLE_TIMEOUT) {
+            return Some(job);
+        }
+
+        // Removing the entry drops the sender, so `recv` fails at once. If a caller took the sender
+        // just before, `recv` returns the job that the caller is about to send.
+        self.idle.lock().retain(|(other, _)| *other != id);
+        receiver.recv().ok()
     }
 
     /// Adds a thread to the idle threads unless their limit is reached.
     fn register(&self, id: ThreadId) -> Option<Receiver<Job>> {
         let mut idle = self.idle.lock();
-        (idle.len() < MAX_IDLE_THREADS).then(|| {
-            let (sender, receiver) = mpsc::channel();
-            idle.push((id, sender));
-            receiver
-        })
+        if idle.len() >= MAX_IDLE_THREADS {
+            return None;
+        }
+
+        let (sender, receiver) = mpsc::channel();
+        idle.push((id, sender));
+        Some(receiver)
     }
 }
 

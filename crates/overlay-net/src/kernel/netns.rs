@@ -41,9 +41,11 @@ impl NetNs {
         if is_pinned(path) {
             return Self::open(path);
         }
+
         let path = path.to_owned();
         let pin = move || bind_mount(Path::new(THREAD_NETNS), &path);
-        Ok(Self::create_with(None, pin).await?.0)
+        let (ns, ()) = Self::create_with(None, pin).await?;
+        Ok(ns)
     }
 
     /// Creates a namespace without a pin and returns it with the result of `configure`, which runs in it. If `userns` is set,
@@ -52,8 +54,11 @@ impl NetNs {
         userns: Option<NewUserns>,
         configure: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<(Self, T)> {
-        let create = move || -> Result<(Self, T)> { Ok((enter_new(userns)?, configure()?)) };
-        run_on_namespace_thread(create).await?
+        run_on_namespace_thread(move || {
+            let ns = enter_new(userns)?;
+            Ok((ns, configure()?))
+        })
+        .await?
     }
 
     /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
@@ -62,7 +67,8 @@ impl NetNs {
             return Ok(false);
         }
         let fd_path = format!("/proc/self/fd/{}", self.raw_fd());
-        bind_mount(Path::new(&fd_path), path).map(|()| true)
+        bind_mount(Path::new(&fd_path), path)?;
+        Ok(true)
     }
 
     /// Runs `f` on a dedicated thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
@@ -84,8 +90,11 @@ impl NetNs {
     {
         let ns = self.clone();
         let (sender, receiver) = mpsc::channel();
-        // Sending cannot fail, because the caller waits for the result.
-        execute(move || drop(sender.send(ns.enter().map(|()| f()))))?;
+        execute(move || {
+            let result = ns.enter().map(|()| f());
+            // Sending cannot fail, because the caller waits for the result.
+            let _ = sender.send(result);
+        })?;
         receiver.recv().map_err(|_| panic_error())?
     }
 
@@ -116,6 +125,7 @@ pub fn delete(path: &Path) -> Result<()> {
     while is_pinned(path) {
         umount2(path, MntFlags::MNT_DETACH).context(|| format!("unmount {}", path.display()))?;
     }
+
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(NetError::kernel(format!("remove {}", path.display()), error))
@@ -130,6 +140,7 @@ fn enter_new(userns: Option<NewUserns>) -> Result<NetNs> {
         unshare(CloneFlags::CLONE_NEWNET).context(|| "create network namespace".to_owned())?;
         return NetNs::current();
     };
+
     let ns = NetNs(Arc::new(user_namespace::create(&userns).map_err(NetError::UserNamespace)?));
     ns.enter()?;
     Ok(ns)

@@ -15,21 +15,29 @@ const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
 /// Returns the addresses that do not respond to several requests. Returns early once all have responded.
 pub fn find_unreachable(addresses: &[Ipv4Addr]) -> io::Result<BTreeSet<Ipv4Addr>> {
-    let (datagram, cloexec) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC);
-    let socket = socket(AddressFamily::Inet, datagram, cloexec, SockProtocol::Icmp)?;
+    let socket = socket(
+        AddressFamily::Inet,
+        SockType::Datagram,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::Icmp,
+    )?;
     // An ICMP datagram socket has the same interface as a UDP socket.
     let socket = UdpSocket::from(socket);
     socket.set_write_timeout(Some(BATCH_INTERVAL))?;
+
     let pending = addresses.iter().map(|address| (*address, None)).collect();
     let mut ping = Ping { socket, pending, retry: Retry::default() };
     while !ping.pending.is_empty() && ping.retry.next_attempt() {
         let addresses: Vec<Ipv4Addr> = ping.pending.keys().copied().collect();
         for batch in addresses.chunks(BATCH_SIZE) {
-            batch.iter().for_each(|address| ping.send(*address));
+            for address in batch {
+                ping.send(*address);
+            }
             ping.receive(BATCH_INTERVAL)?;
         }
         ping.receive(ping.retry.timeout())?;
     }
+
     Ok(ping.pending.into_keys().collect())
 }
 
@@ -56,6 +64,7 @@ impl Ping {
             if remaining.is_zero() {
                 break;
             }
+
             self.socket.set_read_timeout(Some(remaining))?;
             let Ok((_, from)) = self.socket.recv_from(&mut [0; 64]) else { continue };
             if let IpAddr::V4(from) = from.ip()

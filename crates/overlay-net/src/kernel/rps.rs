@@ -46,8 +46,9 @@ pub(crate) async fn enable_global_rfs(host: &NetNs) -> Result<()> {
 
 /// Steers a link's packets to the CPU running the receiving process. The link must be in the calling thread's namespace.
 pub(crate) fn enable_link_rfs(link: &str) {
-    let enable = || open_flow_count(link, OFlags::WRONLY)?.write_all(LINK_FLOW_COUNT.as_bytes());
-    if let Err(error) = enable() {
+    let result = open_flow_count(link, OFlags::WRONLY)
+        .and_then(|mut file| file.write_all(LINK_FLOW_COUNT.as_bytes()));
+    if let Err(error) = result {
         tracing::debug!(link, %error, "failed to enable receive flow steering on link");
     }
 }

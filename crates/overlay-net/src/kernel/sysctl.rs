@@ -62,6 +62,7 @@ pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
         // Idle connections expire after five days ([`crate::table::MAX_IDLE_SECS`]) unless the service overrides the timeout.
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
     ];
+
     if ipv6 {
         settings.extend(network_ipv6_settings());
     } else {
@@ -105,7 +106,8 @@ pub(crate) fn trunk_link_settings(link: &str) -> Vec<Setting> {
 /// Applies the container sysctls. The calling thread must be in the container's namespace.
 pub(crate) fn configure_current_sandbox() -> Result<()> {
     let proc = open_proc()?;
-    sandbox_settings().iter().try_for_each(|setting| write_sysctl(&proc, setting))?;
+    write_all(&proc, &sandbox_settings())?;
+
     if let Err(error) = raise_send_buffers(&proc) {
         tracing::debug!(%error, "failed to increase container send buffer size");
     }
@@ -127,12 +129,8 @@ fn sandbox_settings() -> Vec<Setting> {
 /// Increases the maximum send buffer size. A larger value inherited from the host is preserved.
 fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
     let current = io::read_to_string(open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::RDONLY)?)?;
-    match raise_maximum(&current) {
-        Some(sizes) => {
-            open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::WRONLY)?.write_all(sizes.as_bytes())
-        }
-        None => Ok(()),
-    }
+    let Some(sizes) = raise_maximum(&current) else { return Ok(()) };
+    open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::WRONLY)?.write_all(sizes.as_bytes())
 }
 
 /// Returns `sizes` with the maximum raised to [`SEND_BUFFER_MAX`], or `None` if it is already at least that large.
@@ -152,21 +150,17 @@ fn optional(path: impl Into<String>, value: &'static str) -> Setting {
 
 /// Writes all settings unconditionally.
 pub(crate) async fn write(ns: &NetNs, settings: Vec<Setting>) -> Result<()> {
-    ns.run(move || {
-        let proc = open_proc()?;
-        settings.iter().try_for_each(|setting| write_sysctl(&proc, setting))
-    })
-    .await?
+    ns.run(move || write_all(&open_proc()?, &settings)).await?
 }
 
 /// Writes user-specified values, each paired with its path under `/proc/sys/net`.
 pub(crate) async fn write_values(ns: &NetNs, values: Vec<(String, String)>) -> Result<()> {
     ns.run(move || {
         let proc = open_proc()?;
-        let mut values = values.into_iter();
-        values.try_for_each(|(path, value)| {
-            write_sysctl(&proc, &(path, value.as_str(), Requirement::Required))
-        })
+        for (path, value) in values {
+            write_sysctl(&proc, &(path, value.as_str(), Requirement::Required))?;
+        }
+        Ok(())
     })
     .await?
 }
@@ -175,10 +169,10 @@ pub(crate) async fn write_values(ns: &NetNs, values: Vec<(String, String)>) -> R
 pub(crate) async fn restore(ns: &NetNs, settings: Vec<Setting>) -> Result<Vec<String>> {
     ns.run(move || {
         let proc = open_proc()?;
-        let mismatched: Vec<&Setting> =
-            settings.iter().filter(|setting| !is_applied(&proc, setting)).collect();
-        mismatched.iter().try_for_each(|setting| write_sysctl(&proc, setting))?;
-        Ok(mismatched.into_iter().map(|(path, ..)| path.clone()).collect())
+        let mismatched: Vec<Setting> =
+            settings.into_iter().filter(|setting| !is_applied(&proc, setting)).collect();
+        write_all(&proc, &mismatched)?;
+        Ok(mismatched.into_iter().map(|(path, ..)| path).collect())
     })
     .await?
 }
@@ -199,12 +193,20 @@ fn is_applied(proc: &OwnedFd, (path, value, requirement): &Setting) -> bool {
     }
 }
 
+fn write_all(proc: &OwnedFd, settings: &[Setting]) -> Result<()> {
+    for setting in settings {
+        write_sysctl(proc, setting)?;
+    }
+    Ok(())
+}
+
 fn write_sysctl(
     proc: &OwnedFd,
     (path, value, requirement): &(String, &str, Requirement),
 ) -> Result<()> {
-    let write = |mut file: File| file.write_all(value.as_bytes());
-    match open_sysctl(proc, path, OFlags::WRONLY).and_then(write) {
+    let result = open_sysctl(proc, path, OFlags::WRONLY)
+        .and_then(|mut file| file.write_all(value.as_bytes()));
+    match result {
         Err(error)
             if *requirement == Requirement::Optional && error.kind() == io::ErrorKind::NotFound =>
         {

@@ -29,22 +29,30 @@ nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 /// Opens the TAP device `name` in the calling thread's namespace, creating it if necessary. The device persists after
 /// the file is closed.
 pub(crate) fn open_or_create(name: &str) -> io::Result<OwnedFd> {
-    let mut options = OpenOptions::new();
-    let file =
-        options.read(true).write(true).custom_flags(libc::O_NONBLOCK).open(TUN_DEVICE_PATH)?;
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(TUN_DEVICE_PATH)?;
+
     let flags = libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR;
     let mut request = IfReq { name: [0; _], flags: flags as c_short, padding: [0; _] };
     // Preserve the NUL terminator. Link names always fit (see `crate::naming`).
     for (slot, byte) in request.name[..libc::IFNAMSIZ - 1].iter_mut().zip(name.bytes()) {
         *slot = byte;
     }
+
     let fd = file.as_raw_fd();
     // SAFETY: `fd` is open, and `request` is initialized and has the size of `struct ifreq`.
     unsafe { set_interface(fd, &request) }?;
     // SAFETY: `fd` is open, and the argument is an integer.
     unsafe { set_persistent(fd, 1) }?;
-    let mut offloads = OFFLOADS.into_iter();
-    // SAFETY: as above.
-    let is_set = offloads.any(|offload| unsafe { set_offload(fd, offload as c_int) }.is_ok());
-    if is_set { Ok(file.into()) } else { Err(io::Error::last_os_error()) }
+
+    for offload in OFFLOADS {
+        // SAFETY: as above.
+        if unsafe { set_offload(fd, offload as c_int) }.is_ok() {
+            return Ok(file.into());
+        }
+    }
+    Err(io::Error::last_os_error())
 }

@@ -35,12 +35,16 @@ pub(crate) struct NewUserns {
 pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
+
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
     let mut args = ChildArgs { owner: userns.owner, netns_fd: Err(Errno::ESRCH) };
-    let (top, argument) = (stack.as_mut_ptr_range().end, std::ptr::from_mut(&mut args));
+    let top = stack.as_mut_ptr_range().end;
+    let argument = std::ptr::from_mut(&mut args);
+
     // Save the dumpable flag to restore it later: the kernel clears it for the shared address space when the child
     // changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
+
     let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_VFORK;
     // SAFETY: with `CLONE_VFORK`, the call returns only after the child has exited and no longer uses the stack, the
     // argument or this thread's thread-local data.
@@ -48,9 +52,10 @@ pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     let guard = ChildGuard { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
     // SAFETY: the child opened the descriptor in the shared file table, and it has no other owner.
     let netns = unsafe { File::from_raw_fd(args.netns_fd?) };
+
     for (file, lines) in [("uid_map", &userns.mappings.uids), ("gid_map", &userns.mappings.gids)] {
-        let format_line = |&[id, host_id, count]: &[u32; 3]| format!("{id} {host_id} {count}");
-        let lines: Vec<String> = lines.iter().map(format_line).collect();
+        let lines: Vec<String> =
+            lines.iter().map(|[id, host_id, count]| format!("{id} {host_id} {count}")).collect();
         // The kernel accepts only a single write.
         fs::write(format!("/proc/{}/{file}", guard.pid), lines.join("\n"))?;
     }
@@ -91,6 +96,7 @@ extern "C" fn child_main(args: *mut c_void) -> c_int {
             && libc::syscall(libc::SYS_setresgid, owner, owner, owner) == 0
             && libc::syscall(libc::SYS_setresuid, owner, owner, owner) == 0
             && libc::unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNET) == 0;
+
         args.netns_fd = if succeeded {
             let flags = libc::O_RDONLY | libc::O_CLOEXEC;
             Errno::result(libc::open(c"/proc/self/ns/net".as_ptr(), flags))

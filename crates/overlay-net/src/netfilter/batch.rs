@@ -165,11 +165,11 @@ impl Batch {
     }
 
     /// Appends a rule to `chain`.
-    pub fn add_rule(&mut self, chain: &str, add_rule: &Rule) {
+    pub fn add_rule(&mut self, chain: &str, rule: &Rule) {
         self.push(NEW_RULE, NLM_F_CREATE | NLM_F_APPEND, |body| {
             body.string(NFTA_RULE_TABLE, TABLE);
             body.string(NFTA_RULE_CHAIN, chain);
-            body.nested(NFTA_RULE_EXPRESSIONS, |list| list.raw(add_rule.bytes()));
+            body.nested(NFTA_RULE_EXPRESSIONS, |list| list.raw(rule.bytes()));
         });
     }
 
@@ -204,7 +204,7 @@ impl Batch {
 
     /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for [`Rule::dnat_to_indexed`].
     pub fn add_indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
-        let addresses: Vec<_> = addresses.iter().map(|a| a.octets().to_vec()).collect();
+        let addresses: Vec<_> = addresses.iter().map(|address| address.octets().to_vec()).collect();
         self.add_indexed_map_with_type(IPV4_ADDR, &addresses)
     }
 
@@ -212,9 +212,10 @@ impl Batch {
     pub fn add_indexed_map_with_type(&mut self, data: DataType, values: &[Vec<u8>]) -> u32 {
         let flags = libc::NFT_SET_ANONYMOUS | libc::NFT_SET_CONSTANT;
         let id = self.new_set(rule::ANONYMOUS_MAP, INTEGER, Some(data), flags);
+
         let elements: Vec<Element> = (0_u32..)
             .zip(values)
-            .map(|(n, value)| (n.to_ne_bytes().to_vec(), ElementData::Value(value.clone())))
+            .map(|(index, value)| (index.to_ne_bytes().to_vec(), ElementData::Value(value.clone())))
             .collect();
         self.change_elements(NEW_ELEMENTS, NLM_F_CREATE, rule::ANONYMOUS_MAP, Some(id), &elements);
         id
@@ -272,7 +273,9 @@ impl Batch {
                     body.be32(NFTA_SET_ELEM_LIST_SET_ID, id);
                 }
                 body.nested(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
-                    chunk.iter().for_each(|e| write_element(list, e));
+                    for element in chunk {
+                        write_element(list, element);
+                    }
                 });
             });
         }
@@ -300,6 +303,7 @@ impl Batch {
         if self.is_empty() {
             return Ok(());
         }
+
         self.buffer.request_ack(self.last_offset, self.sequence);
         self.push_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;

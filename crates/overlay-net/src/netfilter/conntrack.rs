@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use super::uapi::*;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
+use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
 
 const GET_FLOWS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET);
 const DELETE_FLOW: u16 = conntrack_message_type(IPCTNL_MSG_CT_DELETE);
@@ -119,12 +119,16 @@ fn list_matching(
 
     let mut request = Buffer::default();
     request.netfilter_message(GET_FLOWS, NLM_F_DUMP, 1, (family, 0), |_| {});
-    let mut flows = Vec::new();
     socket.send(&request)?;
+
+    let mut flows = Vec::new();
     socket.receive(1, |body| {
-        let family = body.first().copied().unwrap_or_default();
-        let flow = parse_flow(netfilter_payload(body)).filter(|flow| matches(flow));
-        flows.extend(flow.map(|flow| (family, flow)));
+        if let Some(flow) = parse_flow(netfilter_payload(body))
+            && matches(&flow)
+        {
+            let family = body.first().copied().unwrap_or_default();
+            flows.push((family, flow));
+        }
     })?;
     Ok(flows)
 }
@@ -158,17 +162,20 @@ fn count_flows(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
     request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY_FAMILY, 0), |_| {});
     let response = socket.query(&request, 1)?;
-    let entries = attributes(&response).find(|(kind, _)| *kind == CTA_STATS_GLOBAL_ENTRIES);
-    let entries = entries.and_then(|(_, value)| value.try_into().ok());
-    entries
-        .map(u32::from_be_bytes)
-        .ok_or_else(|| io::Error::other("missing flow count in response"))
+
+    match find_attribute(&response, CTA_STATS_GLOBAL_ENTRIES) {
+        Some(&[a, b, c, d]) => Ok(u32::from_be_bytes([a, b, c, d])),
+        _ => Err(io::Error::other("missing flow count in response")),
+    }
 }
 
 fn parse_flow(bytes: &[u8]) -> Option<Flow> {
-    let (mut original, mut reply) = (None, None);
-    let (mut key, mut id) = (Vec::new(), Vec::new());
+    let mut original = None;
+    let mut reply = None;
+    let mut key = Vec::new();
+    let mut id = Vec::new();
     let mut is_in_flight = false;
+
     for (kind, value) in attributes(bytes) {
         match kind {
             CTA_TUPLE_ORIG => original = parse_tuple(value),
@@ -181,6 +188,7 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
             _ => {}
         }
     }
+
     Some(Flow { original: original?, reply: reply?, is_in_flight, key, id })
 }
 
@@ -200,13 +208,13 @@ fn parse_in_flight(protocol_info: &[u8]) -> Option<bool> {
     })
 }
 
-fn find_attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
-}
-
 fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
-    let (mut source, mut destination) = (None, None);
-    let (mut protocol, mut source_port, mut destination_port) = (0, 0, 0);
+    let mut source = None;
+    let mut destination = None;
+    let mut protocol = 0;
+    let mut source_port = 0;
+    let mut destination_port = 0;
+
     for (kind, value) in attributes(bytes) {
         for (part, value) in attributes(value) {
             match (kind, part) {
@@ -220,8 +228,14 @@ fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
             }
         }
     }
-    let (source, destination) = (source?, destination?);
-    Some(Tuple { source, destination, protocol, source_port, destination_port })
+
+    Some(Tuple {
+        source: source?,
+        destination: destination?,
+        protocol,
+        source_port,
+        destination_port,
+    })
 }
 
 fn parse_ipv4(value: &[u8]) -> Option<Ipv4Addr> {

@@ -9,7 +9,7 @@ use netlink_packet_core::NLM_F_DUMP;
 
 use super::TABLE;
 use super::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
+use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
 
 const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
 const GET_RULE: u16 = nftables_message_type(libc::NFT_MSG_GETRULE);
@@ -57,39 +57,37 @@ const OBJECT_TYPES: [ObjectType; 4] = [
 impl Inventory {
     /// Reads the IPv4 and IPv6 tables.
     pub fn read(socket: &Socket) -> io::Result<Self> {
-        let mut digests = BTreeMap::new();
-        for (family, version) in [(libc::NFPROTO_IPV4, ""), (libc::NFPROTO_IPV6, " for IPv6")] {
-            let family = family as u8;
-            let mut sets = Vec::new();
-            for ObjectType { request, label, name, use_count } in OBJECT_TYPES {
-                dump(socket, request, family, None, |object| {
-                    let Some(name) = string_attribute(object, name) else { return };
-                    if request == GET_SET {
-                        // Anonymous maps are immutable and are deleted with their rules.
-                        if set_flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
-                            return;
-                        }
-                        sets.push(name.clone());
+        let mut inventory = Self::default();
+        inventory.read_table(socket, libc::NFPROTO_IPV4 as u8, "")?;
+        inventory.read_table(socket, libc::NFPROTO_IPV6 as u8, " for IPv6")?;
+        Ok(inventory)
+    }
+
+    /// Adds the objects of the table in `family`, with `suffix` appended to their names.
+    fn read_table(&mut self, socket: &Socket, family: u8, suffix: &str) -> io::Result<()> {
+        let mut sets = Vec::new();
+        for ObjectType { request, label, name, use_count } in OBJECT_TYPES {
+            dump(socket, request, family, None, |object| {
+                let Some(name) = string_attribute(object, name) else { return };
+                if request == GET_SET {
+                    // Anonymous maps are immutable and are deleted with their rules.
+                    if set_flags(object) & libc::NFT_SET_ANONYMOUS as u32 != 0 {
+                        return;
                     }
-                    let hashed = attributes(object).filter(|(kind, _)| Some(*kind) != use_count);
-                    update_digest(&mut digests, format!("{label} {name}{version}"), hashed);
-                })?;
-            }
-            for set in sets {
-                let mut elements = Vec::new();
-                dump(socket, GET_ELEMENTS, family, Some(&set), |part| {
-                    let lists =
-                        attributes(part).filter(|(kind, _)| *kind == NFTA_SET_ELEM_LIST_ELEMENTS);
-                    let items = lists.flat_map(|(_, list)| attributes(list));
-                    elements.extend(items.map(|(_, element)| element.to_vec()));
-                })?;
-                // The kernel does not guarantee a stable element order.
-                elements.sort_unstable();
-                let elements = elements.iter().map(|element| (NFTA_LIST_ELEM, element.as_slice()));
-                update_digest(&mut digests, format!("set {set}{version}"), elements);
-            }
+                    sets.push(name.clone());
+                }
+
+                let hashed = attributes(object).filter(|(kind, _)| Some(*kind) != use_count);
+                update_digest(&mut self.0, format!("{label} {name}{suffix}"), hashed);
+            })?;
         }
-        Ok(Self(digests))
+
+        for set in sets {
+            let elements = read_elements(socket, family, &set)?;
+            let hashed = elements.iter().map(|element| (NFTA_LIST_ELEM, element.as_slice()));
+            update_digest(&mut self.0, format!("set {set}{suffix}"), hashed);
+        }
+        Ok(())
     }
 
     /// Returns the names of objects that were added, removed or changed.
@@ -98,6 +96,22 @@ impl Inventory {
         let added = current.0.keys().filter(|name| !self.0.contains_key(*name));
         changed.map(|(name, _)| name).chain(added).cloned().collect()
     }
+}
+
+/// Returns the encoded elements of a set. They are sorted, because the kernel does not guarantee a
+/// stable order.
+fn read_elements(socket: &Socket, family: u8, set: &str) -> io::Result<Vec<Vec<u8>>> {
+    let mut elements = Vec::new();
+    dump(socket, GET_ELEMENTS, family, Some(set), |part| {
+        for (kind, list) in attributes(part) {
+            if kind == NFTA_SET_ELEM_LIST_ELEMENTS {
+                elements.extend(attributes(list).map(|(_, element)| element.to_vec()));
+            }
+        }
+    })?;
+
+    elements.sort_unstable();
+    Ok(elements)
 }
 
 /// Adds attributes to an object's digest.
@@ -109,7 +123,9 @@ fn update_digest<'a>(
     let digest = digests.entry(name).or_default();
     let mut hasher = DefaultHasher::new();
     digest.hash(&mut hasher);
-    attributes.for_each(|attribute| attribute.hash(&mut hasher));
+    for attribute in attributes {
+        attribute.hash(&mut hasher);
+    }
     *digest = hasher.finish();
 }
 
@@ -129,6 +145,7 @@ fn dump(
         }
     });
     socket.send(&request)?;
+
     let result = socket.receive(1, |body| {
         let object = netfilter_payload(body);
         if string_attribute(object, NFTA_TABLE_NAME).as_deref() == Some(TABLE) {
@@ -144,11 +161,11 @@ fn dump(
 
 /// Returns the value of a string attribute.
 pub(super) fn string_attribute(object: &[u8], attribute_kind: u16) -> Option<String> {
-    let (_, value) = attributes(object).find(|(kind, _)| *kind == attribute_kind)?;
+    let value = find_attribute(object, attribute_kind)?;
     Some(String::from_utf8_lossy(value.strip_suffix(&[0]).unwrap_or(value)).into_owned())
 }
 
 fn set_flags(set: &[u8]) -> u32 {
-    let value = attributes(set).find(|(kind, _)| *kind == NFTA_SET_FLAGS);
-    value.and_then(|(_, value)| value.try_into().ok()).map_or(0, u32::from_be_bytes)
+    let value = find_attribute(set, NFTA_SET_FLAGS).and_then(|value| value.try_into().ok());
+    value.map_or(0, u32::from_be_bytes)
 }

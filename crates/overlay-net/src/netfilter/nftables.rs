@@ -12,7 +12,7 @@ use super::inventory::Inventory;
 use super::uapi::{NFTA_GEN_ID, nftables_message_type};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, Socket, find_attribute};
 
 const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
 
@@ -52,39 +52,26 @@ impl Nftables {
     /// Returns whether the table has a snapshot and no transaction has been committed since. The kernel responds to the
     /// request without waiting for a lock.
     pub fn is_unchanged(&self) -> bool {
-        let committed = self.committed.as_ref().filter(|committed| committed.inventory.is_some());
-        let (Some(committed), Some(socket)) = (committed, self.socket.try_lock()) else {
+        let Some(committed @ CommitState { inventory: Some(_), .. }) = &self.committed else {
             return false;
         };
+        let Some(socket) = self.socket.try_lock() else { return false };
         read_generation(&socket).is_ok_and(|current| current == committed.generation)
     }
 
     /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
     pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
+
         // The kernel reads the generation without taking a lock, so the common case needs no blocking thread.
         let generation = self.socket.try_lock().and_then(|socket| read_generation(&socket).ok());
         if generation == Some(committed.generation) {
             return Ok(TableState::Unchanged);
         }
-        let (socket, committed) = (Arc::clone(&self.socket), committed.clone());
-        let task = spawn_blocking(move || {
-            let socket = socket.lock();
-            let current = read_generation(&socket)?;
-            if current == committed.generation {
-                return io::Result::Ok((TableState::Unchanged, Some(committed)));
-            }
-            let Some(last_inventory) = committed.inventory else {
-                return Ok((TableState::Unknown, None));
-            };
-            let differences = last_inventory.differences(&Inventory::read(&socket)?);
-            if !differences.is_empty() {
-                return Ok((TableState::Changed(differences), None));
-            }
-            // Only other tables changed. The next comparison detects any transaction committed during this read.
-            let committed = CommitState { generation: current, inventory: Some(last_inventory) };
-            Ok((TableState::Unchanged, Some(committed)))
-        });
+
+        let socket = Arc::clone(&self.socket);
+        let committed = committed.clone();
+        let task = spawn_blocking(move || compare_with_commit(&socket.lock(), committed));
         let (state, committed) = task.await?.context(|| "read nftables rules".to_owned())?;
         self.committed = committed;
         Ok(state)
@@ -92,16 +79,21 @@ impl Nftables {
 
     /// Snapshots the table contents so that later external changes can be identified.
     pub async fn capture_inventory(&mut self) -> Result<()> {
-        let is_missing = |committed: &&CommitState| committed.inventory.is_none();
-        let Some(committed) = self.committed.as_ref().filter(is_missing) else { return Ok(()) };
-        let (socket, committed_generation) = (Arc::clone(&self.socket), committed.generation);
+        let Some(CommitState { generation, inventory: None }) = self.committed else {
+            return Ok(());
+        };
+
+        let socket = Arc::clone(&self.socket);
         let task = spawn_blocking(move || {
             let socket = socket.lock();
             let inventory = Inventory::read(&socket)?;
-            io::Result::Ok((read_generation(&socket)? == committed_generation).then_some(inventory))
+            // After another transaction, the snapshot may include the changes of another process.
+            let is_own = read_generation(&socket)? == generation;
+            io::Result::Ok(is_own.then_some(inventory))
         });
+
         let inventory = task.await?.context(|| "read nftables rules".to_owned())?;
-        self.committed = Some(CommitState { generation: committed_generation, inventory });
+        self.committed = Some(CommitState { generation, inventory });
         Ok(())
     }
 
@@ -109,6 +101,7 @@ impl Nftables {
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);
+
         let task = spawn_blocking(move || {
             let socket = socket.lock();
             let before = read_generation(&socket)?;
@@ -117,24 +110,44 @@ impl Nftables {
             // A concurrent transaction by another process may have modified the table.
             io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
         });
+
         let generation = task.await?.context(operation)?;
         self.committed = generation.map(|generation| CommitState { generation, inventory: None });
         Ok(())
     }
 }
 
+/// Compares the table with `committed`. Also returns the commit state if it remains valid.
+fn compare_with_commit(
+    socket: &Socket,
+    committed: CommitState,
+) -> io::Result<(TableState, Option<CommitState>)> {
+    let current = read_generation(socket)?;
+    if current == committed.generation {
+        return Ok((TableState::Unchanged, Some(committed)));
+    }
+
+    let Some(last_inventory) = committed.inventory else {
+        return Ok((TableState::Unknown, None));
+    };
+    let differences = last_inventory.differences(&Inventory::read(socket)?);
+    if !differences.is_empty() {
+        return Ok((TableState::Changed(differences), None));
+    }
+
+    // Only other tables changed. The next comparison detects any transaction committed during this
+    // read.
+    let committed = CommitState { generation: current, inventory: Some(last_inventory) };
+    Ok((TableState::Unchanged, Some(committed)))
+}
+
 /// Returns the ruleset generation of the namespace.
 pub(crate) fn read_generation(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    request.netfilter_message(
-        GET_GENERATION,
-        NLM_F_ACK,
-        1,
-        (libc::NFPROTO_UNSPEC as u8, 0),
-        |_| {},
-    );
+    let header = (libc::NFPROTO_UNSPEC as u8, 0);
+    request.netfilter_message(GET_GENERATION, NLM_F_ACK, 1, header, |_| {});
     let response = socket.query(&request, 1)?;
-    let id = attributes(&response).find(|(kind, _)| *kind == NFTA_GEN_ID);
-    let id = id.and_then(|(_, value)| <[u8; 4]>::try_from(value).ok());
+
+    let id = find_attribute(&response, NFTA_GEN_ID).and_then(|value| value.try_into().ok());
     id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("missing generation ID in response"))
 }

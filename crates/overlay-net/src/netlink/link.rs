@@ -18,7 +18,7 @@ use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage, State,
 };
@@ -119,6 +119,7 @@ impl Links {
             runtime.spawn(connection);
             std::io::Result::Ok(handle)
         });
+
         let handle = connect.await?.context(|| "open netlink socket".to_owned())?;
         Ok(Self { handle, ns: ns.clone() })
     }
@@ -201,6 +202,7 @@ impl Links {
     pub async fn add_veth(&self, veth: &Veth<'_>) -> Result<u32> {
         validate_name(veth.name)?;
         validate_name(veth.peer)?;
+
         let operation = || format!("add link {} with peer {}", veth.name, veth.peer);
         match self.add(veth.message(), operation).await {
             Err(error) if error.is_already_exists() => {
@@ -227,6 +229,7 @@ impl Links {
             message = message.local(local);
         }
         let message = message.address(mac.to_vec()).mtu(mtu).up().setns_by_fd(target.raw_fd());
+
         let operation = || format!("add link {name} for VNI {} on port {}", vxlan.vni, vxlan.port);
         self.add(message.build(), operation).await
     }
@@ -266,6 +269,7 @@ impl Links {
             }
             request.message_mut().attributes.push(AddressAttribute::Flags(flags));
         }
+
         request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
@@ -293,22 +297,21 @@ impl Links {
 
     /// Lists the IPv4 addresses in the namespace as `(link index, address)` pairs.
     pub(crate) async fn addresses(&self) -> Result<Vec<(u32, Ipv4Addr)>> {
-        let dump = self.handle.address().get().execute().map_ok(|message| {
-            let local = message.attributes.iter().find_map(|attribute| match attribute {
-                AddressAttribute::Local(IpAddr::V4(address)) => Some(*address),
-                _ => None,
-            });
-            local.map(|address| (message.header.index, address))
-        });
-        let entries: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
+        let dump = self.handle.address().get().execute();
+        let entries: Vec<_> = dump
+            .map_ok(|message| parse_address(&message))
+            .try_collect()
+            .await
+            .context(|| "list addresses".to_owned())?;
         Ok(entries.into_iter().flatten().collect())
     }
 
     /// Returns the index of a link. Fails with `ENODEV` if the link does not exist.
     pub async fn index(&self, name: &str) -> Result<u32> {
-        let link = self.find(name).await?;
-        let missing = || NetError::kernel(format!("look up link {name}"), nix::Error::ENODEV);
-        link.map(|link| link.index).ok_or_else(missing)
+        match self.find(name).await? {
+            Some(link) => Ok(link.index),
+            None => Err(NetError::kernel(format!("look up link {name}"), nix::Error::ENODEV)),
+        }
     }
 
     async fn add(&self, message: LinkMessage, operation: impl Fn() -> String) -> Result<()> {
@@ -331,6 +334,7 @@ impl Links {
         let mut request = NetlinkMessage::from(message);
         request.header.flags = flags;
         let mut responses = self.handle.clone().request(request).context(&operation)?;
+
         while let Some(response) = responses.next().await {
             if let NetlinkPayload::Error(error) = response.payload
                 && error.code.is_some()
@@ -364,6 +368,13 @@ impl Link {
     }
 }
 
+fn parse_address(message: &AddressMessage) -> Option<(u32, Ipv4Addr)> {
+    message.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Local(IpAddr::V4(address)) => Some((message.header.index, *address)),
+        _ => None,
+    })
+}
+
 fn parse_vxlan(info: &LinkInfo) -> Option<Vxlan> {
     let LinkInfo::Data(InfoData::Vxlan(data)) = info else { return None };
     let mut vxlan = Vxlan::default();
@@ -387,6 +398,7 @@ impl Veth<'_> {
         if let Some(gso_max) = self.gso_max_size {
             peer = peer.append_extra_attribute(LinkAttribute::GsoMaxSize(gso_max));
         }
+
         let mut local = LinkVeth::new(self.name, self.peer)
             .set_info_data(InfoData::Veth(InfoVeth::Peer(peer.build())));
         local = with_single_queue(with_mac_and_mtu(local, self.mac, self.mtu)).up();
@@ -420,8 +432,8 @@ fn with_mac_and_mtu<T>(
 }
 
 fn validate_name(name: &str) -> Result<()> {
-    let is_valid = |c: char| c.is_ascii_graphic() && c != '/' && c != ':';
-    if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(is_valid) {
+    let has_valid_chars = name.chars().all(|c| c.is_ascii_graphic() && c != '/' && c != ':');
+    if name.is_empty() || name.len() > NAME_MAX || !has_valid_chars {
         return Err(NetError::Invalid(format!(
             "invalid link name {name:?}: expected 1 to {NAME_MAX} visible ASCII characters \
              other than '/' and ':'"

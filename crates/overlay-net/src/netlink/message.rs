@@ -47,7 +47,8 @@ impl Buffer {
         header: (u8, u16),
         body: impl FnOnce(&mut Self),
     ) {
-        let (family, [high, low]) = (header.0, header.1.to_be_bytes());
+        let (family, resource_id) = header;
+        let [high, low] = resource_id.to_be_bytes();
         self.netlink_message(kind, flags, sequence, |message| {
             message.raw(&[family, 0, high, low]);
             body(message);
@@ -62,6 +63,7 @@ impl Buffer {
         sequence: u32,
         body: impl FnOnce(&mut Self),
     ) {
+        // `struct nlmsghdr`: length (set below), type, flags, sequence number and port ID.
         let start = self.0.len();
         self.0.extend([0; 4]);
         self.0.extend(kind.to_ne_bytes());
@@ -69,6 +71,7 @@ impl Buffer {
         self.0.extend(sequence.to_ne_bytes());
         self.0.extend([0; 4]);
         body(self);
+
         let length = (self.0.len() - start) as u32;
         let length_offset = start + LENGTH_OFFSET;
         self.0[length_offset..length_offset + 4].copy_from_slice(&length.to_ne_bytes());
@@ -80,6 +83,7 @@ impl Buffer {
         let old_flags = u16::from_ne_bytes([self.0[flags_offset], self.0[flags_offset + 1]]);
         self.0[flags_offset..flags_offset + 2]
             .copy_from_slice(&(old_flags | NLM_F_ACK).to_ne_bytes());
+
         let sequence_offset = start + SEQUENCE_OFFSET;
         self.0[sequence_offset..sequence_offset + 4].copy_from_slice(&sequence.to_ne_bytes());
     }
@@ -144,8 +148,8 @@ impl Socket {
 
     /// Opens a socket in the calling thread's namespace.
     pub fn open_in_current_ns(protocol: SockProtocol) -> nix::Result<Self> {
-        let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
-        let socket = socket(AddressFamily::Netlink, raw, cloexec, protocol)?;
+        let socket =
+            socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
         setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_SIZE)?;
         Ok(Self(socket))
     }
@@ -160,10 +164,12 @@ impl Socket {
     pub fn receive(&self, last: u32, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
         let mut first_error = None;
         let mut buffer = vec![0; RECV_BUFFER_SIZE];
+
         loop {
             let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
             for (kind, sequence, body) in messages(&buffer[..length]) {
                 match kind {
+                    // An acknowledgment is an error message with code 0. Codes are negative.
                     NLMSG_ERROR => {
                         let errno = read_u32(body, 0).map_or(0, |code| code.wrapping_neg() as i32);
                         if errno != 0 {
@@ -176,9 +182,12 @@ impl Socket {
                         continue;
                     }
                 }
+
                 if sequence == last {
-                    let error = first_error.map(io::Error::from_raw_os_error);
-                    return error.map_or(Ok(()), Err);
+                    return match first_error {
+                        Some(errno) => Err(io::Error::from_raw_os_error(errno)),
+                        None => Ok(()),
+                    };
                 }
             }
         }
@@ -210,6 +219,12 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
+/// Returns the value of the first attribute of a kind.
+pub(crate) fn find_attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+    attributes(bytes).find(|(kind, _)| *kind == wanted).map(|(_, value)| value)
+}
+
+/// Iterates over the type, sequence number and body of each message in a datagram.
 fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, u32, &[u8])> {
     std::iter::from_fn(move || {
         let length = read_u32(bytes, LENGTH_OFFSET)? as usize;

@@ -8,7 +8,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use nix::sys::socket::SockProtocol;
 
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, Socket, find_attribute};
 
 // Constants missing from the `libc` crate (linux/{sock,inet}_diag.h, net/tcp_states.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -102,42 +102,34 @@ pub fn bound_udp() -> Result<Vec<SocketAddr>> {
 
 /// Lists the sockets of `protocol` that match the `states` bitmask.
 fn list(protocol: libc::c_int, states: u32) -> Result<Vec<TcpSocket>> {
+    dump(protocol, states).context(|| "list sockets".to_owned())
+}
+
+fn dump(protocol: libc::c_int, states: u32) -> std::io::Result<Vec<TcpSocket>> {
+    let socket = Socket::open_in_current_ns(SockProtocol::NetlinkSockDiag)?;
+
     let mut sockets = Vec::new();
-    let mut query = || {
-        let socket = Socket::open_in_current_ns(SockProtocol::NetlinkSockDiag)?;
-        for family in [IPV4, IPV6] {
-            let mut request = Buffer::default();
-            request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
-                message.raw(&[family, protocol as u8, EXTENSIONS, 0]);
-                message.raw(&states.to_ne_bytes());
-                message.raw(&ANY_SOCKET);
-            });
-            socket.send(&request)?;
-            socket.receive(1, |body| sockets.extend(parse_socket(body)))?;
-        }
-        std::io::Result::Ok(())
-    };
-    query().context(|| "list sockets".to_owned())?;
+    for family in [IPV4, IPV6] {
+        let mut request = Buffer::default();
+        request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
+            message.raw(&[family, protocol as u8, EXTENSIONS, 0]);
+            message.raw(&states.to_ne_bytes());
+            message.raw(&ANY_SOCKET);
+        });
+        socket.send(&request)?;
+        socket.receive(1, |body| sockets.extend(parse_socket(body)))?;
+    }
     Ok(sockets)
 }
 
 /// Parses a `struct inet_diag_msg`.
 fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
     let [family, state] = *body.first_chunk()?;
-    let read_address = |address_offset: usize, port_offset: usize| {
-        let bytes = body.get(address_offset..)?;
-        let address = match family {
-            IPV4 => IpAddr::from(*bytes.first_chunk::<4>()?),
-            _ => IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical(),
-        };
-        let port = u16::from_be_bytes(*body.get(port_offset..)?.first_chunk()?);
-        Some(SocketAddr::new(address, port))
-    };
-    let info = attributes(body.get(ATTRIBUTES_OFFSET..)?).find(|(kind, _)| *kind == INET_DIAG_INFO);
+    let info = find_attribute(body.get(ATTRIBUTES_OFFSET..)?, INET_DIAG_INFO);
 
     Some(TcpSocket {
-        local: read_address(LOCAL_ADDRESS_OFFSET, LOCAL_PORT_OFFSET)?,
-        remote: read_address(REMOTE_ADDRESS_OFFSET, REMOTE_PORT_OFFSET)?,
+        local: read_address(body, family, LOCAL_ADDRESS_OFFSET, LOCAL_PORT_OFFSET)?,
+        remote: read_address(body, family, REMOTE_ADDRESS_OFFSET, REMOTE_PORT_OFFSET)?,
         state: match state {
             TCP_ESTABLISHED => TcpState::Established,
             TCP_SYN_SENT => TcpState::SynSent,
@@ -148,8 +140,23 @@ fn parse_socket(body: &[u8]) -> Option<TcpSocket> {
         },
         unread_bytes: read_u32(body, RECV_QUEUE_OFFSET)?,
         unacked_bytes: read_u32(body, SEND_QUEUE_OFFSET)?,
-        activity: info.and_then(|(_, info)| parse_activity(info)),
+        activity: info.and_then(parse_activity),
     })
+}
+
+fn read_address(
+    body: &[u8],
+    family: u8,
+    address_offset: usize,
+    port_offset: usize,
+) -> Option<SocketAddr> {
+    let bytes = body.get(address_offset..)?;
+    let address = match family {
+        IPV4 => IpAddr::from(*bytes.first_chunk::<4>()?),
+        _ => IpAddr::from(*bytes.first_chunk::<16>()?).to_canonical(),
+    };
+    let port = u16::from_be_bytes(*body.get(port_offset..)?.first_chunk()?);
+    Some(SocketAddr::new(address, port))
 }
 
 /// Parses a `struct tcp_info`.

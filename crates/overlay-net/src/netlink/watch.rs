@@ -64,7 +64,7 @@ impl Watch {
 
     /// Records that the read has succeeded.
     pub fn finish_read(&mut self) {
-        self.read_at = self.socket.as_ref().map(|_| Instant::now());
+        self.read_at = self.socket.is_some().then(Instant::now);
     }
 
     pub fn invalidate(&mut self) {
@@ -90,7 +90,12 @@ fn subscribe(groups: Groups) -> nix::Result<OwnedFd> {
 
 /// Empties the receive buffer. Returns whether it had a notification or an error, such as an overflow.
 fn discard_notifications(socket: &OwnedFd) -> bool {
-    let results =
-        (0..MAX_NOTIFICATIONS).map(|_| recv(socket.as_raw_fd(), &mut [0], MsgFlags::empty()));
-    results.take_while(|result| *result != Err(Errno::EAGAIN)).count() > 0
+    let mut was_notified = false;
+    for _ in 0..MAX_NOTIFICATIONS {
+        if recv(socket.as_raw_fd(), &mut [0], MsgFlags::empty()) == Err(Errno::EAGAIN) {
+            break;
+        }
+        was_notified = true;
+    }
+    was_notified
 }

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
-use super::interfaces::{Interfaces, LocalEndpointLink};
+use super::interfaces::{Interfaces, LocalEndpointLink, Uplink};
 use crate::naming;
 use crate::netlink::link::{Neighbor, Route};
-use crate::table::{NetworkTable, RemoteEndpoint};
+use crate::table::NetworkTable;
 
 /// IPv4 routes, neighbor entries and forwarding entries.
 #[derive(Clone, Debug, Default)]
@@ -23,20 +23,23 @@ impl Ipv4Routing {
     /// assigns its address to another node.
     pub fn desired(table: &NetworkTable, interfaces: &Interfaces) -> Self {
         let mut desired = Self::default();
+
         // Reject unassigned addresses immediately so that they are never routed through the uplink.
         for subnet in table.subnets() {
             desired.routes.insert(subnet.trunc(), Route::Unreachable);
         }
+
         if let Some(link) = interfaces.vxlan {
             desired.add_nodes(table, link);
         }
-        if let Some(uplink) = interfaces.uplink {
-            let (link, gateway) = (uplink.index, uplink.gateway);
+        if let Some(Uplink { index: link, gateway }) = interfaces.uplink {
             desired.routes.insert(Ipv4Net::from(gateway), Route::Link { link });
             desired.routes.insert(Ipv4Net::default(), Route::Via { gateway, link });
         }
-        let containers = interfaces.containers.iter();
-        containers.for_each(|(address, local_link)| desired.add_container(*address, local_link));
+        for (address, local_link) in &interfaces.containers {
+            desired.add_container(*address, local_link);
+        }
+
         desired
     }
 
@@ -44,19 +47,24 @@ impl Ipv4Routing {
     fn add_nodes(&mut self, table: &NetworkTable, link: u32) {
         for peer in &table.peers {
             let IpAddr::V4(underlay_address) = peer.underlay else { continue };
-            let (address, mac) = (peer.node_address, naming::node_mac(peer.node_address));
+            let address = peer.node_address;
+            let mac = naming::node_mac(address);
             self.neighbors.insert((link, Neighbor::Address { address, mac }));
             if !table.encrypted {
                 self.neighbors.insert((link, Neighbor::Fdb { mac, node: underlay_address }));
             }
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
         }
-        let route = |endpoint: &RemoteEndpoint| {
-            let gateway = endpoint.node_address;
-            (Ipv4Net::from(endpoint.address), Route::Via { gateway, link })
-        };
+
         // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
-        let mut routes: BTreeMap<_, _> = table.endpoints.iter().map(route).collect();
+        let mut routes: BTreeMap<_, _> = table
+            .endpoints
+            .iter()
+            .map(|endpoint| {
+                let route = Route::Via { gateway: endpoint.node_address, link };
+                (Ipv4Net::from(endpoint.address), route)
+            })
+            .collect();
         routes.append(&mut self.routes);
         self.routes = routes;
     }

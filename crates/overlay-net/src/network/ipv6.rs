@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::map_diff::differences;
 use crate::naming;
 use crate::netlink::link::{Neighbor6, Route6};
-use crate::table::{Ipv6Subnet, NetworkTable, RemoteEndpoint};
+use crate::table::{Ipv6Subnet, NetworkTable};
 
 /// IPv6 routes and neighbor entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,9 +32,9 @@ impl Ipv6Routing {
         if let Some(link) = interfaces.vxlan {
             desired.add_nodes(table, subnet, link);
         }
-        let containers = interfaces.containers.iter();
-        containers
-            .for_each(|(address, local_link)| desired.add_container(subnet, *address, local_link));
+        for (address, local_link) in &interfaces.containers {
+            desired.add_container(subnet, *address, local_link);
+        }
         desired
     }
 
@@ -46,17 +46,27 @@ impl Ipv6Routing {
             self.neighbors.insert((link, Neighbor6 { address, mac }));
             self.routes.insert(Ipv6Net::from(address), Route6::Link { link });
         }
-        let route = |endpoint: &RemoteEndpoint| {
-            let gateway = subnet.derive_address(endpoint.node_address);
-            (Ipv6Net::from(subnet.derive_address(endpoint.address)), Route6::Via { gateway, link })
-        };
+
         // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
-        let mut routes: BTreeMap<_, _> = table.endpoints.iter().map(route).collect();
-        for endpoint in table.endpoints.iter().filter(|_| !table.static_ipv6.is_empty()) {
-            if let Some(address) = table.static_ipv6.get(&endpoint.address) {
-                routes.insert(Ipv6Net::from(*address), route(endpoint).1);
+        let mut routes: BTreeMap<_, _> = table
+            .endpoints
+            .iter()
+            .map(|endpoint| {
+                let gateway = subnet.derive_address(endpoint.node_address);
+                let address = subnet.derive_address(endpoint.address);
+                (Ipv6Net::from(address), Route6::Via { gateway, link })
+            })
+            .collect();
+
+        if !table.static_ipv6.is_empty() {
+            for endpoint in &table.endpoints {
+                if let Some(address) = table.static_ipv6.get(&endpoint.address) {
+                    let gateway = subnet.derive_address(endpoint.node_address);
+                    routes.insert(Ipv6Net::from(*address), Route6::Via { gateway, link });
+                }
             }
         }
+
         routes.append(&mut self.routes);
         self.routes = routes;
     }
@@ -106,10 +116,12 @@ impl Network {
     pub(super) async fn read_ipv6_routing(&self) -> Result<Ipv6Routing> {
         let neighbors = self.links.neighbors6().await?.into_iter().collect();
         let mut routes = self.links.routes6().await?;
+
         // The kernel manages the routes for addresses on `lo`.
-        for address in self.record.ipv6.iter().flat_map(|subnet| self.local_ipv6_addresses(*subnet))
-        {
-            routes.remove(&Ipv6Net::from(address));
+        if let Some(subnet) = self.record.ipv6 {
+            for address in self.local_ipv6_addresses(subnet) {
+                routes.remove(&Ipv6Net::from(address));
+            }
         }
         Ok(Ipv6Routing { routes, neighbors })
     }
@@ -125,10 +137,15 @@ impl Network {
             self.links.set_neighbor6(*link, *entry).await?;
             changes.record(ObjectKind::Neighbor, entry.address);
         }
-        let changed = differences(&current.routes, &desired.routes);
-        let updates: Vec<_> = changed.filter_map(|(to, _, new)| Some((*to, *new?))).collect();
+
+        let mut updates = Vec::new();
+        for (to, _, new) in differences(&current.routes, &desired.routes) {
+            if let Some(route) = new {
+                updates.push((*to, *route));
+                changes.record(ObjectKind::Route, to);
+            }
+        }
         if !updates.is_empty() {
-            updates.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
             self.links.set_routes6(updates).await?;
         }
         Ok(())
@@ -147,6 +164,7 @@ impl Network {
             self.links.delete_route6(*to).await?;
             changes.record(ObjectKind::Route, to);
         }
+
         let stale = old.neighbors.difference(&desired.neighbors);
         for (link, entry) in stale.filter(|(link, _)| Some(*link) == vxlan) {
             self.links.delete_neighbor6(*link, *entry).await?;
@@ -169,16 +187,16 @@ impl Network {
     ) -> Result<()> {
         let current = self.links.addresses6().await?;
         let desired = self.local_ipv6_addresses(subnet);
-        for address in desired.iter().filter(|a| !current.contains(&(lo, **a))) {
+        for address in desired.iter().filter(|address| !current.contains(&(lo, **address))) {
             self.links.add_address_by_index(lo, IpAddr::V6(*address), 128, true).await?;
             changes.record(ObjectKind::Address, address);
         }
-        let is_stale = |(link, address): &&(u32, Ipv6Addr)| {
-            *link == lo && !address.is_loopback() && !desired.contains(address)
-        };
-        for (link, address) in current.iter().filter(is_stale) {
-            self.links.delete_address6(*link, *address).await?;
-            changes.record(ObjectKind::Address, address);
+
+        for &(link, address) in &current {
+            if link == lo && !address.is_loopback() && !desired.contains(&address) {
+                self.links.delete_address6(link, address).await?;
+                changes.record(ObjectKind::Address, address);
+            }
         }
         Ok(())
     }

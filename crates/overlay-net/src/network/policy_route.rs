@@ -31,8 +31,9 @@ pub(crate) fn conntrack_zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     if !table.ingress {
         return BTreeMap::new();
     }
-    let entry = |node| (naming::node_mac(node), node_zone(table, node));
-    table.peers.iter().map(|peer| entry(peer.node_address)).collect()
+
+    let nodes = table.peers.iter().map(|peer| peer.node_address);
+    nodes.map(|node| (naming::node_mac(node), node_zone(table, node))).collect()
 }
 
 /// Returns the desired policy routes for `table`. Empty except for the ingress network.
@@ -41,6 +42,7 @@ pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> Po
     if !table.ingress {
         return routes;
     }
+
     routes.insert(Selector::Unmarked, None);
     if let Some(uplink) = interfaces.uplink {
         let route = Route::Via { gateway: uplink.gateway, link: uplink.index };
@@ -53,6 +55,7 @@ pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> Po
             routes.insert(selector, Some(Route::Via { gateway, link }));
         }
     }
+
     routes
 }
 

@@ -59,13 +59,12 @@ impl Routing {
 
     /// Removes the routes through `links` from this set.
     pub fn exclude_links(&mut self, links: &BTreeSet<u32>) {
-        let should_keep =
-            |route: &Route| !matches!(route, Route::Link { link } if links.contains(link));
-        self.ipv4.routes.retain(|_, route| should_keep(route));
-        let should_keep =
-            |route: &Route6| !matches!(route, Route6::Link { link } if links.contains(link));
+        self.ipv4
+            .routes
+            .retain(|_, route| !matches!(route, Route::Link { link } if links.contains(link)));
         if let Some(ipv6) = &mut self.ipv6 {
-            ipv6.routes.retain(|_, route| should_keep(route));
+            ipv6.routes
+                .retain(|_, route| !matches!(route, Route6::Link { link } if links.contains(link)));
         }
     }
 }
@@ -87,6 +86,7 @@ impl Network {
         let local_link = interfaces.containers.remove(&address);
         let secondary =
             local_link.map(|local_link| local_link.secondary_addresses).unwrap_or_default();
+
         routing.ipv4.remove_container(address, &secondary);
         if let (Some(ipv6), Some(subnet)) = (&mut routing.ipv6, self.record.ipv6) {
             ipv6.remove_container(subnet, address, &secondary);
@@ -107,6 +107,7 @@ impl Network {
         } else {
             PolicyRoutes::new()
         };
+
         Ok(Routing { ipv4: Ipv4Routing { routes, neighbors }, ipv6, policy_routes })
     }
 
@@ -121,8 +122,9 @@ impl Network {
         if let (Some(current), Some(desired)) = (&current.ipv6, &desired.ipv6) {
             self.add_ipv6_routing(current, desired, changes).await?;
         }
-        let changed = differences(&current.policy_routes, &desired.policy_routes);
-        for (selector, route) in changed.filter_map(|(key, _, new)| Some((key, new?))) {
+
+        for (selector, _, new) in differences(&current.policy_routes, &desired.policy_routes) {
+            let Some(route) = new else { continue };
             self.links.set_policy_route(*selector, *route).await?;
             changes.record(ObjectKind::PolicyRoute, selector);
         }
@@ -140,24 +142,30 @@ impl Network {
         changes: &mut Changes,
     ) -> Result<()> {
         let ReplacedState { routing: old, removed_backends: mut removed_addresses } = old;
-        let (routing, vxlan) = (&current.routing, current.interfaces.vxlan);
+        let routing = &current.routing;
+        let vxlan = current.interfaces.vxlan;
+
         let changed = differences(&old.ipv4.routes, &routing.ipv4.routes);
         let stale_routes: Vec<_> =
             changed.filter(|(_, _, new)| new.is_none()).map(|(to, ..)| *to).collect();
         removed_addresses.extend(stale_routes.iter().map(Ipv4Net::addr));
         self.delete_flows(removed_addresses).await?;
+
         for to in stale_routes {
             self.links.delete_route(to).await?;
             changes.record(ObjectKind::Route, to);
         }
+
         let stale_neighbors = old.ipv4.neighbors.difference(&routing.ipv4.neighbors);
         for (link, entry) in stale_neighbors.filter(|(link, _)| Some(*link) == vxlan) {
             self.links.delete_neighbor(*link, *entry).await?;
             changes.record(object_kind(entry), entry);
         }
+
         if let (Some(old), Some(desired)) = (&old.ipv6, &routing.ipv6) {
             self.remove_stale_ipv6_routing(old, desired, vxlan, changes).await?;
         }
+
         let desired = &routing.policy_routes;
         for selector in old.policy_routes.keys().filter(|key| !desired.contains_key(key)) {
             self.links.delete_policy_route(*selector).await?;
@@ -176,10 +184,15 @@ impl Network {
             self.links.set_neighbor(*link, *entry).await?;
             changes.record(object_kind(entry), entry);
         }
-        let changed = differences(&current.routes, &desired.routes);
-        let updates: Vec<_> = changed.filter_map(|(to, _, new)| Some((*to, *new?))).collect();
+
+        let mut updates = Vec::new();
+        for (to, _, new) in differences(&current.routes, &desired.routes) {
+            if let Some(route) = new {
+                updates.push((*to, *route));
+                changes.record(ObjectKind::Route, to);
+            }
+        }
         if !updates.is_empty() {
-            updates.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
             self.links.set_routes(updates).await?;
         }
         Ok(())

@@ -39,22 +39,27 @@ pub(crate) fn ruleset(
         gateway_dnat: (record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)
             .then(|| (record.gateway, uplink::host_end(record.slot))),
     };
+
     let mut services: BTreeMap<_, _> = table.vips.iter().map(vip_service).collect();
     if record.ingress {
         services.extend(ingress_services(table, node.ingress_ports, &services));
     }
+
     let network_ports = node.host_ports.into_iter().filter(|bound| bound.network_id == record.id);
     let host_ports = network_ports
         .map(|bound| ((bound.port.protocol, bound.inner), (bound.address, bound.port.target)))
         .collect();
+
     let internal_containers =
         if record.ingress { node.internal_containers } else { BTreeSet::new() };
     NetworkRules { base, services, host_ports, zones: conntrack_zones(table), internal_containers }
 }
 
 fn vip_service(vip: &Vip) -> (Frontend, Backends) {
-    let (addresses, balance) = (vip.backends.clone(), vip.balance);
-    (Frontend::Vip(vip.address), Backends { addresses, port: None, balance })
+    (
+        Frontend::Vip(vip.address),
+        Backends { addresses: vip.backends.clone(), port: None, balance: vip.balance },
+    )
 }
 
 /// Maps each published port to the backends of its service's virtual IP.
@@ -63,16 +68,22 @@ fn ingress_services(
     ports: &[IngressPort],
     vips: &BTreeMap<Frontend, Backends>,
 ) -> Vec<(Frontend, Backends)> {
-    let remote_addresses: BTreeSet<_> = table.endpoints.iter().map(|e| e.address).collect();
-    let service = |(port, uplink_port): (IngressPort, u16)| {
+    let remote_addresses: BTreeSet<_> =
+        table.endpoints.iter().map(|endpoint| endpoint.address).collect();
+
+    let mut services = Vec::new();
+    for (port, uplink_port) in assign_uplink_ports(ports) {
         let vip = vips.get(&Frontend::Vip(port.vip));
-        let mut addresses = vip.map(|vip| vip.addresses.clone()).unwrap_or_default();
-        addresses.retain(|address| !port.local || !remote_addresses.contains(address));
         let balance = vip.map(|vip| vip.balance).unwrap_or_default();
+        let mut addresses = vip.map(|vip| vip.addresses.clone()).unwrap_or_default();
+        if port.local {
+            addresses.retain(|address| !remote_addresses.contains(address));
+        }
+
         let backends = Backends { addresses, port: Some(port.target), balance };
-        (Frontend::Port(port.protocol, uplink_port), backends)
-    };
-    assign_uplink_ports(ports).into_iter().map(service).collect()
+        services.push((Frontend::Port(port.protocol, uplink_port), backends));
+    }
+    services
 }
 
 /// Assigns each published port an intermediate port on the ingress network's end of the uplink. The uplink port equals
@@ -82,11 +93,12 @@ pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u1
         ports.iter().map(|port| (port.protocol, port.published)).collect();
     let mut seen = BTreeSet::new();
     let mut assigned = Vec::with_capacity(ports.len());
+
     for port in ports {
         let mut number = port.published;
         if !seen.insert((port.protocol, port.published)) {
-            let is_free = |number: &u16| !used.contains(&(port.protocol, *number));
-            number = (1..=u16::MAX).rev().find(is_free).unwrap_or(number);
+            let free = (1..=u16::MAX).rev().find(|free| !used.contains(&(port.protocol, *free)));
+            number = free.unwrap_or(number);
             used.insert((port.protocol, number));
         }
         assigned.push((*port, number));

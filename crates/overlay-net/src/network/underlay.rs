@@ -80,7 +80,8 @@ impl Underlay {
 
     /// Changes the data-path address. Fails if the address is not assigned to any host link.
     pub async fn set_address(&self, links: &Links, address: Ipv4Addr) -> Result<()> {
-        let (mut cache, mut new) = (self.cache.lock().await, Cache::new(address));
+        let mut cache = self.cache.lock().await;
+        let mut new = Cache::new(address);
         self.refresh(links, &mut new).await?;
         *cache = new;
         Ok(())
@@ -111,6 +112,7 @@ impl Underlay {
     pub async fn egress_limit(&self, table: &NetworkTable, mtu: u32) -> Option<u32> {
         let is_jumbo_overlay = table.vni != 0 && mtu > ETHERNET_MTU;
         let is_exempt = table.mtu.is_some() || table.internal || is_jumbo_overlay;
+
         let minimum = if table.ipv6.is_some() { MIN_IPV6_MTU } else { MIN_MTU };
         let limit = self.cache.lock().await.egress_mtu?.max(minimum);
         (limit < mtu && !is_exempt).then_some(limit)
@@ -129,21 +131,27 @@ impl Underlay {
         if table.vni == 0 {
             return Ok(table.mtu.unwrap_or(cache.mtu));
         }
+
         read_route_mtus(links, &mut cache, &table.peers).await?;
-        let (mut path_mtu, mut bottleneck) = (cache.mtu, None);
+        let mut path_mtu = cache.mtu;
+        let mut bottleneck = None;
         for peer in &table.peers {
             let mtu = route_mtu(&cache, peer);
             if mtu < path_mtu {
-                (path_mtu, bottleneck) = (mtu, Some(peer.underlay));
+                path_mtu = mtu;
+                bottleneck = Some(peer.underlay);
             }
         }
+
         let (encapsulation, overhead) = encapsulation(table.encrypted);
         let max_mtu = path_mtu.saturating_sub(overhead).max(MIN_MTU);
         match table.mtu {
             Some(requested) if requested > max_mtu && is_new => {
                 let name = &table.name;
-                let destination =
-                    bottleneck.map_or_else(String::new, |bottleneck| format!(" to {bottleneck}"));
+                let destination = match bottleneck {
+                    Some(address) => format!(" to {address}"),
+                    None => String::new(),
+                };
                 Err(NetError::Invalid(format!(
                     "invalid mtu {requested} for network {name}: the underlay MTU{destination} \
                      is {path_mtu} bytes and {encapsulation} uses {overhead}, so the maximum is \
@@ -154,20 +162,25 @@ impl Underlay {
         }
     }
 
+    /// Reads the host's links and routes again, unless the cache is current.
     async fn refresh(&self, links: &Links, cache: &mut Cache) -> Result<()> {
         if cache.watch.is_current(CACHE_TTL) {
             return Ok(());
         }
+
         cache.watch.begin_read(links.ns(), Groups::HOST).await?;
         let host_links = links.list().await?;
-        let match_address =
-            |(index, address): (u32, Ipv4Addr)| (address == cache.address).then_some(index);
-        let index = links.addresses().await?.into_iter().find_map(match_address);
-        let mtu = match (index.and_then(|index| link_mtu(&host_links, index)), cache.mtu) {
-            (Some(mtu), _) => mtu,
+        let addresses = links.addresses().await?;
+        let index = addresses
+            .iter()
+            .find(|(_, address)| *address == cache.address)
+            .map(|(index, _)| *index);
+
+        let mtu = match index.and_then(|index| link_mtu(&host_links, index)) {
+            Some(mtu) => mtu,
             // The address was removed but may return shortly, so keep the last known MTU.
-            (None, 1..) => cache.mtu,
-            (None, 0) => {
+            None if cache.mtu > 0 => cache.mtu,
+            None => {
                 let address = cache.address;
                 let message = format!(
                     "data-path address {address} is not assigned to any interface on this host"
@@ -175,15 +188,17 @@ impl Underlay {
                 return Err(NetError::Invalid(message));
             }
         };
+
         let egress = egress_route(links, &host_links).await;
-        let interface = |index: u32| {
-            let link = host_links.iter().find(|link| link.index == index)?;
-            Some(Interface { name: link.name.clone(), index })
+        let data_path = match index {
+            Some(index) if !cache.address.is_loopback() => find_interface(&host_links, index),
+            _ => None,
         };
         let interfaces = HostInterfaces {
-            data_path: index.filter(|_| !cache.address.is_loopback()).and_then(interface),
-            egress: egress.and_then(|(_, index)| interface(index)),
+            data_path,
+            egress: egress.and_then(|(_, index)| find_interface(&host_links, index)),
         };
+
         *cache = Cache {
             address: cache.address,
             watch: std::mem::take(&mut cache.watch),
@@ -201,14 +216,13 @@ impl Underlay {
 
 impl Cache {
     fn new(address: Ipv4Addr) -> Self {
-        let (links, route_mtus) = (Vec::new(), BTreeMap::new());
         Self {
             address,
             watch: Watch::default(),
-            links,
+            links: Vec::new(),
             mtu: 0,
             is_address_lost: false,
-            route_mtus,
+            route_mtus: BTreeMap::new(),
             egress_mtu: None,
             interfaces: HostInterfaces::default(),
         }
@@ -230,20 +244,27 @@ async fn egress_route(links: &Links, host_links: &[Link]) -> Option<(u32, u32)> 
 
 /// Looks up the routes to the peers that are not cached yet.
 async fn read_route_mtus(links: &Links, cache: &mut Cache, peers: &[Peer]) -> Result<()> {
-    let uncached = |peer: &Peer| match peer.underlay {
-        IpAddr::V4(to) if !cache.route_mtus.contains_key(&to) => Some(to),
-        _ => None,
-    };
-    let addresses: Vec<Ipv4Addr> = peers.iter().filter_map(uncached).collect();
+    let mut addresses = Vec::new();
+    for peer in peers {
+        if let IpAddr::V4(to) = peer.underlay
+            && !cache.route_mtus.contains_key(&to)
+        {
+            addresses.push(to);
+        }
+    }
     if addresses.is_empty() {
         return Ok(());
     }
+
     for (to, route) in links.lookup_routes(addresses).await? {
-        // Ignore the route MTU of a peer that is currently unreachable.
-        let mtu = route.map_or(cache.mtu, |route| {
-            let link_limit = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
-            route.mtu.unwrap_or(link_limit).min(link_limit)
-        });
+        let mtu = match route {
+            Some(route) => {
+                let link_limit = link_mtu(&cache.links, route.link).unwrap_or(cache.mtu);
+                route.mtu.unwrap_or(link_limit).min(link_limit)
+            }
+            // A peer that is currently unreachable does not limit the MTU.
+            None => cache.mtu,
+        };
         cache.route_mtus.insert(to, mtu);
     }
     Ok(())
@@ -254,6 +275,11 @@ fn route_mtu(cache: &Cache, peer: &Peer) -> u32 {
     let IpAddr::V4(to) = peer.underlay else { return cache.mtu };
     let mtu = cache.route_mtus.get(&to).copied().unwrap_or(cache.mtu);
     peer.mtu.map_or(mtu, |peer_mtu| peer_mtu.min(mtu))
+}
+
+fn find_interface(links: &[Link], index: u32) -> Option<Interface> {
+    let link = links.iter().find(|link| link.index == index)?;
+    Some(Interface { name: link.name.clone(), index })
 }
 
 fn link_mtu(links: &[Link], index: u32) -> Option<u32> {

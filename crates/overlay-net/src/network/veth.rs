@@ -38,18 +38,27 @@ impl VethLink<'_> {
     /// Creates the veth pair, replacing any left over from a crash. `router` is connected to the network's namespace and
     /// `sandbox_ns` is the container's namespace. Returns the index of the network-side end.
     pub async fn create(&self, router: &Links, sandbox_ns: &NetNs) -> Result<u32> {
-        let (network, sandbox) = (self.network.clone(), self.sandbox_id.to_owned());
+        // Run all steps on one thread, because container startup blocks on them. That thread needs
+        // its own copy of the borrowed fields.
+        let network = self.network.clone();
+        let sandbox_id = self.sandbox_id.to_owned();
         let attachment = self.attachment.clone();
         let interface = self.interface.clone();
         let Self { address, has_default_route, .. } = *self;
         let peer_ns = sandbox_ns.clone();
-        // Run all steps on one thread, because container startup blocks on them.
         let create = move || {
-            let (network, sandbox_id, attachment) = (&network, sandbox.as_str(), &attachment);
-            VethLink { network, sandbox_id, interface, attachment, address, has_default_route }
-                .create_in_current_ns(&peer_ns)
+            let veth = VethLink {
+                network: &network,
+                sandbox_id: &sandbox_id,
+                interface,
+                attachment: &attachment,
+                address,
+                has_default_route,
+            };
+            veth.create_in_current_ns(&peer_ns)
         };
         let link = router.ns().run(create).await??;
+
         if let Some(subnet) = self.network.ipv6 {
             let address = subnet.derive_address(self.address);
             let mac = self.mac();
@@ -65,6 +74,7 @@ impl VethLink<'_> {
             let values = sysctls.map(|entry| (entry.path(&self.interface), entry.value.clone()));
             sysctl::write_values(sandbox_ns, values.collect()).await?;
         }
+
         Ok(link)
     }
 
@@ -80,7 +90,9 @@ impl VethLink<'_> {
         link: u32,
         container: &Links,
     ) -> Result<()> {
-        let (eth, mac) = (container.index(&self.interface).await?, self.mac());
+        let eth = container.index(&self.interface).await?;
+        let mac = self.mac();
+
         for address in self.attachment.extra.iter().copied() {
             match address {
                 IpAddr::V4(address) => {
@@ -101,31 +113,31 @@ impl VethLink<'_> {
     /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves the calling thread in
     /// the sandbox's namespace.
     fn create_in_current_ns(&self, sandbox_ns: &NetNs) -> Result<u32> {
-        let (name, eth) = (self.name(), self.interface.clone());
+        let name = self.name();
         let operation =
             || format!("connect sandbox {} to network {}", self.sandbox_id, self.network.name);
         let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute).context(operation)?;
+
         let mac = self.mac();
         let mtu = self.network.container_mtu();
         let veth = Veth {
             name: &name,
             mac: Some(naming::ROUTER_MAC),
             bridge: None,
-            peer: &eth,
+            peer: &self.interface,
             peer_mac: Some(mac),
             peer_ns: sandbox_ns,
             mtu: Some(mtu),
             gso_max_size: self.network.encrypted.then(|| swarm_wireguard::max_gso_size(mtu)),
         };
         let add = Batch::default().add_veth(&veth);
-        match add.commit(&socket) {
-            Err(error) if error.raw_os_error() == Some(libc::EEXIST) => {
-                Batch::default().delete(&name).commit(&socket).context(operation)?;
-                add.commit(&socket)
-            }
-            result => result,
+        let mut result = add.commit(&socket);
+        if result.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EEXIST)) {
+            Batch::default().delete(&name).commit(&socket).context(operation)?;
+            result = add.commit(&socket);
         }
-        .context(operation)?;
+        result.context(operation)?;
+
         let link = if_nametoindex(name.as_str()).context(operation)?;
         let route = [(Ipv4Net::from(self.address), Route::Link { link })];
         let routing = Batch::default().add_routes(route).add_neighbor(link, self.address, mac);
@@ -133,8 +145,9 @@ impl VethLink<'_> {
         if !self.network.encrypted {
             rps::enable_link_rfs(&name);
         }
+
         sandbox_ns.enter()?;
-        self.configure_container_end(&eth).context(operation)?;
+        self.configure_container_end(&self.interface).context(operation)?;
         link::wait_ready_blocking(&socket, link).context(operation)?;
         Ok(link)
     }
@@ -147,8 +160,9 @@ impl VethLink<'_> {
 
     /// Returns whether both ends exist.
     pub async fn exists(&self, router: &Links, sandbox_ns: &NetNs) -> Result<bool> {
-        let (eth, container) = (self.interface.clone(), Links::open(sandbox_ns).await?);
-        Ok(router.find(&self.name()).await?.is_some() && container.find(&eth).await?.is_some())
+        let container = Links::open(sandbox_ns).await?;
+        Ok(router.find(&self.name()).await?.is_some()
+            && container.find(&self.interface).await?.is_some())
     }
 
     /// Returns the name of the network-side end.
@@ -160,9 +174,13 @@ impl VethLink<'_> {
     /// gateway, so no address resolution is needed. Must be called in the sandbox's namespace.
     fn configure_container_end(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
-        let batch = Batch::default().add_address(link, self.address, self.prefix_len()).set_up(eth);
-        let batch = batch.add_neighbor(link, self.network.gateway, naming::ROUTER_MAC);
-        batch.add_routes(self.routes(link)).open_and_commit()?;
+        Batch::default()
+            .add_address(link, self.address, self.prefix_len())
+            .set_up(eth)
+            .add_neighbor(link, self.network.gateway, naming::ROUTER_MAC)
+            .add_routes(self.routes(link))
+            .open_and_commit()?;
+
         if self.network.ingress {
             // Route replies through this link even if the client address overlaps another network of the container.
             let route = Some(self.via_gateway(link));
@@ -179,9 +197,8 @@ impl VethLink<'_> {
 
     /// Returns the prefix length of the subnet that contains the address.
     fn prefix_len(&self) -> u8 {
-        let mut subnets = self.network.subnets();
-        let subnet = subnets.find(|s| s.contains(&self.address)).unwrap_or(self.network.subnet);
-        subnet.prefix_len()
+        let subnet = self.network.subnets().find(|subnet| subnet.contains(&self.address));
+        subnet.unwrap_or(self.network.subnet).prefix_len()
     }
 
     fn via_gateway(&self, link: u32) -> Route {
@@ -209,12 +226,16 @@ impl VethLink<'_> {
     /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default route is added.
     async fn configure_ipv6(&self, container: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
         sysctl::write(container.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
+
         let link = container.index(eth).await?;
         let address = subnet.derive_address(self.address);
         let prefix = subnet.subnet.prefix_len();
         container.add_address_by_index(link, IpAddr::V6(address), prefix, true).await?;
-        let (gateway, mac) = (subnet.gateway, naming::ROUTER_MAC);
-        container.set_neighbor6(link, Neighbor6 { address: gateway, mac }).await?;
+
+        let gateway = subnet.gateway;
+        container
+            .set_neighbor6(link, Neighbor6 { address: gateway, mac: naming::ROUTER_MAC })
+            .await?;
         let to_subnet = (subnet.subnet.trunc(), Route6::Via { gateway, link });
         let to_gateway = (Ipv6Net::from(gateway), Route6::Link { link });
         container.set_routes6(vec![to_gateway, to_subnet]).await?;

@@ -4,24 +4,31 @@ use super::{NodeNet, SandboxState, State};
 use crate::error::{NetError, Result};
 use crate::naming;
 use crate::netlink::link::Links;
-use crate::record::BoundPort;
 use crate::table::{Attachment, require_ipv4};
 
 impl NodeNet {
     /// Returns the attachments of all sandboxes, each paired with its sandbox ID.
     pub async fn attachments(&self) -> Vec<(String, Attachment)> {
         let state = self.inner.state.lock().await;
-        let attachments = state.sandboxes.iter().flat_map(|(id, sandbox)| {
-            sandbox.record.attachments().map(move |attachment| (id.clone(), attachment.clone()))
-        });
-        attachments.collect()
+        let mut attachments = Vec::new();
+        for (id, sandbox) in &state.sandboxes {
+            for attachment in sandbox.record.attachments() {
+                attachments.push((id.clone(), attachment.clone()));
+            }
+        }
+        attachments
     }
 
     /// Returns the attachments of a sandbox to LAN networks.
     pub async fn lan_attachments(&self, id: &str) -> Vec<Attachment> {
         let state = self.inner.state.lock().await;
-        let all = state.sandboxes.get(id).into_iter().flat_map(|s| s.record.attachments());
-        all.filter(|attachment| attachment.lan.is_some()).cloned().collect()
+        let Some(sandbox) = state.sandboxes.get(id) else { return Vec::new() };
+        sandbox
+            .record
+            .attachments()
+            .filter(|attachment| attachment.lan.is_some())
+            .cloned()
+            .collect()
     }
 
     /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
@@ -33,22 +40,25 @@ impl NodeNet {
         desired: Vec<Attachment>,
     ) -> Result<()> {
         let SandboxState { record, ready, .. } = state.sandbox_mut(id)?;
-        let is_stale = |attachment: &&Attachment| !desired.contains(attachment);
-        let removed: Vec<Attachment> = record.attachments().filter(is_stale).cloned().collect();
-        let is_new = |attachment: &Attachment| record.attachments().all(|a| a != attachment);
-        let added: Vec<Attachment> = desired.into_iter().filter(is_new).collect();
+        let removed: Vec<Attachment> =
+            record.attachments().filter(|current| !desired.contains(current)).cloned().collect();
+        let mut added = desired;
+        added.retain(|new| record.attachments().all(|current| current != new));
+
         // If a previous update failed partway, the sandbox is not ready and the record must be saved again.
         if removed.is_empty() && added.is_empty() && *ready {
             return Ok(());
         }
-        let uses_removed_network =
-            |port: &&BoundPort| removed.iter().any(|a| a.network_id == port.network_id);
-        if let Some(port) = record.ports.iter().find(uses_removed_network) {
-            return Err(NetError::Invalid(format!(
-                "cannot disconnect sandbox {id}: host port {} is published through network {}",
-                port.port.published, port.network_id
-            )));
+
+        for port in &record.ports {
+            if removed.iter().any(|attachment| attachment.network_id == port.network_id) {
+                return Err(NetError::Invalid(format!(
+                    "cannot disconnect sandbox {id}: host port {} is published through network {}",
+                    port.port.published, port.network_id
+                )));
+            }
         }
+
         for attachment in &removed {
             self.detach(state, id, attachment).await?;
         }
@@ -62,21 +72,23 @@ impl NodeNet {
     /// immediately.
     async fn detach(&self, state: &mut State, id: &str, attachment: &Attachment) -> Result<()> {
         let address = require_ipv4("address", attachment.address)?;
+
         // If the network has been removed, its links no longer exist.
         if let Ok(network) = state.network_mut(&attachment.network_id) {
             network.record_detached(address);
-            let (links, flows) = (network.links.clone(), network.conntrack.clone());
-            flows.delete(move |flow| flow.involves(address)).await?;
-            links.delete(&naming::veth(&attachment.network_id, id)).await?;
+            network.conntrack.delete(move |flow| flow.involves(address)).await?;
+            network.links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
         if let Some(sandbox) = state.sandboxes.get(id) {
-            let owner = (&*state, &sandbox.record);
-            Self::delete_lan_links(owner, sandbox.ns.as_ref(), Some(attachment)).await?;
+            Self::delete_lan_links(state, &sandbox.record, sandbox.ns.as_ref(), Some(attachment))
+                .await?;
         }
+
         let sandbox = state.sandbox_mut(id)?;
         sandbox.ready = false;
         sandbox.record.detach(attachment);
         sandbox.routed_subnets.remove(&attachment.network_id);
+
         if let Err(error) = self.restore_default_route(state, id).await {
             // The next repair detects the missing route.
             tracing::warn!(sandbox = id, %error, "failed to restore container default route");
@@ -87,7 +99,9 @@ impl NodeNet {
     /// Reapplies the default route, which may have been deleted together with a link.
     async fn restore_default_route(&self, state: &State, id: &str) -> Result<()> {
         let Some(sandbox) = state.sandboxes.get(id) else { return Ok(()) };
-        let (Some(ns), veths) = (&sandbox.ns, state.veths(id)?) else { return Ok(()) };
+        let veths = state.veths(id)?;
+        let Some(ns) = &sandbox.ns else { return Ok(()) };
+
         let container = Links::open(ns).await?;
         for link in state.lan_links(&sandbox.record) {
             link.set_default_route(&container).await?;
@@ -102,10 +116,15 @@ impl NodeNet {
 impl State {
     /// Records a new attachment for an existing sandbox.
     fn attach_existing(&mut self, id: &str, attachment: Attachment) -> Result<()> {
-        let unknown = || NetError::UnknownSandbox(id.to_owned());
-        let mut sandbox = self.sandboxes.remove(id).ok_or_else(unknown)?;
+        // The sandbox is taken out, because `attach` borrows the rest of the state.
+        let Some(mut sandbox) = self.sandboxes.remove(id) else {
+            return Err(NetError::UnknownSandbox(id.to_owned()));
+        };
+
         let result = self.attach(&mut sandbox, attachment, &[]);
-        sandbox.ready &= result.is_err();
+        if result.is_ok() {
+            sandbox.ready = false;
+        }
         self.sandboxes.insert(id.to_owned(), sandbox);
         result
     }

@@ -56,11 +56,11 @@ impl NodeNet {
             .filter(|link| link.name.starts_with(UPLINK_PREFIX))
             .map(|link| link.index)
             .collect();
+
         let routes = links.ns().run(link::list_host_routes).await?;
-        let routes = routes.context(|| "list host routes".to_owned())?;
-        let is_uplink_route =
-            |route: &HostRoute| route.link.is_some_and(|link| uplinks.contains(&link));
-        Ok(summarize_routes(routes.into_iter().filter(|route| !is_uplink_route(route))))
+        let mut routes = routes.context(|| "list host routes".to_owned())?;
+        routes.retain(|route| route.link.is_none_or(|link| !uplinks.contains(&link)));
+        Ok(summarize_routes(routes.into_iter()))
     }
 
     /// Returns the address that the network's containers use to reach the host.
@@ -73,12 +73,8 @@ impl NodeNet {
     pub async fn lost_data_path_address(&self) -> Result<Option<Ipv4Addr>> {
         let _guard = self.inner.state.lock().await;
         let host = &self.inner.host;
-        Ok(self
-            .inner
-            .underlay
-            .is_address_lost(&host.links)
-            .await?
-            .then_some(host.endpoint().address))
+        let is_lost = self.inner.underlay.is_address_lost(&host.links).await?;
+        Ok(is_lost.then_some(host.endpoint().address))
     }
 }
 
@@ -89,22 +85,26 @@ pub async fn read_host_routes() -> Result<Vec<Ipv4Net>> {
 }
 
 fn summarize_routes(routes: impl Iterator<Item = HostRoute>) -> Vec<Ipv4Net> {
-    let is_relevant = |net: &Ipv4Net| {
-        net.prefix_len() >= MIN_PREFIX_LEN && !LOCAL_RANGES.iter().any(|local| local.contains(net))
-    };
-    let mut subnets =
-        outermost_subnets(routes.map(|route| route.to.trunc()).filter(is_relevant).collect());
+    let relevant = routes.map(|route| route.to.trunc()).filter(is_relevant).collect();
+    let mut subnets = outermost_subnets(relevant);
+
     for length in AGGREGATE_PREFIX_LENS {
         if subnets.len() <= MAX_REPORTED_SUBNETS {
             break;
         }
-        let widen = |net: Ipv4Net| {
-            let length = length.min(net.prefix_len());
-            Ipv4Net::new(net.network(), length).map_or(net, |wider| wider.trunc())
-        };
-        subnets = outermost_subnets(subnets.into_iter().map(widen).collect());
+        subnets = outermost_subnets(subnets.into_iter().map(|net| widen(net, length)).collect());
     }
     subnets
+}
+
+fn is_relevant(net: &Ipv4Net) -> bool {
+    net.prefix_len() >= MIN_PREFIX_LEN && !LOCAL_RANGES.iter().any(|local| local.contains(net))
+}
+
+/// Shortens the prefix of `net` to at most `max_len` bits.
+fn widen(net: Ipv4Net, max_len: u8) -> Ipv4Net {
+    let length = max_len.min(net.prefix_len());
+    Ipv4Net::new(net.network(), length).map_or(net, |wider| wider.trunc())
 }
 
 /// Returns the subnets that are not contained in another subnet.

@@ -58,6 +58,7 @@ impl NodeNet {
         let mut forwarding = self.forwarding().await?;
         forwarding.is_needed |= expects_network;
         host_firewall.reconcile(&forwarding).await?;
+
         let tables = host_firewall.tables();
         Ok(tables.flat_map(|table| firewall::blocks(table, &forwarding, listeners)).collect())
     }
@@ -69,34 +70,41 @@ impl NodeNet {
         Ok(Forwarding { is_needed: !state.networks.is_empty(), external })
     }
 
+    /// Returns the ports on which this node receives traffic from other nodes.
     async fn listeners(&self, listen_addr: Option<SocketAddr>) -> Result<Vec<Listener>> {
         let state = self.inner.state.lock().await;
         let address = self.inner.host.endpoint().address;
         if address.is_loopback() {
             return Ok(Vec::new());
         }
+
         let interface = self.inner.underlay.interfaces(&self.inner.host.links).await?.data_path;
         let peers = state.peer_addresses.iter().flatten().take(MAX_SAMPLED_PEERS);
         let mut sources: Vec<_> = peers.copied().map(Some).collect();
         if sources.is_empty() {
             sources.push(None);
         }
-        let listener = |protocol, port| Listener {
+
+        // The interface and the senders are known only for the data-path address.
+        let mut ports = Vec::new();
+        if let Some(tcp) = listen_addr
+            && tcp.ip() == IpAddr::V4(address)
+        {
+            ports.push((Protocol::Tcp, tcp.port()));
+        }
+        let mut records = state.networks.values().map(|network| &network.record);
+        if records.any(|record| record.vni != 0 && !record.encrypted) {
+            ports.push((Protocol::Udp, self.data_path_port(false)));
+        }
+        ports.push((Protocol::Udp, self.data_path_port(true)));
+
+        let listeners = ports.into_iter().map(|(protocol, port)| Listener {
             protocol,
             port,
             address: Some(address),
             interface: interface.clone(),
             sources: sources.clone(),
-        };
-        let mut listeners = Vec::new();
-        // The interface and the senders are known only for the data-path address.
-        if let Some(tcp) = listen_addr.filter(|tcp| tcp.ip() == IpAddr::V4(address)) {
-            listeners.push(listener(Protocol::Tcp, tcp.port()));
-        }
-        if state.networks.values().any(|n| n.record.vni != 0 && !n.record.encrypted) {
-            listeners.push(listener(Protocol::Udp, self.data_path_port(false)));
-        }
-        listeners.push(listener(Protocol::Udp, self.data_path_port(true)));
-        Ok(listeners)
+        });
+        Ok(listeners.collect())
     }
 }

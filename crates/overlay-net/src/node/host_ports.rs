@@ -20,19 +20,23 @@ impl NodeNet {
     ) -> Result<Sandbox> {
         let mut state = self.inner.state.lock().await;
         let record = state.sandbox_mut(id)?.record.clone();
+
         if ports.is_empty() || !record.ports.is_empty() {
             return Ok(self.to_sandbox(&record));
         }
+
         // Work on a copy so that a port conflict leaves no partial state.
         let mut staged = SandboxState::new(record);
         let ports: Vec<PortRange> = ports.iter().map(|port| (*port).into()).collect();
         self.publish(&state, &mut staged, ports).await?;
         self.inner.records.save_sandbox(&staged.record).await?;
+
         let sandbox = state.sandbox_mut(id)?;
         sandbox.record.ports.clone_from(&staged.record.ports);
         sandbox.reservations.append(&mut staged.reservations);
+
         let networks: BTreeSet<String> =
-            staged.record.ports.iter().map(|p| p.network_id.clone()).collect();
+            staged.record.ports.iter().map(|port| port.network_id.clone()).collect();
         let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
@@ -44,20 +48,28 @@ impl NodeNet {
     /// Returns the host ports of standalone containers, each paired with its container ID.
     pub async fn standalone_ports(&self) -> Vec<(String, HostPort)> {
         let state = self.inner.state.lock().await;
-        let ports = state.sandboxes.values().filter_map(|sandbox| {
-            let id = sandbox.record.id.strip_prefix(NODE_LOCAL_PREFIX)?;
-            Some(sandbox.record.ports.iter().map(|bound| (id.to_owned(), bound.port)))
-        });
-        ports.flatten().collect()
+
+        let mut ports = Vec::new();
+        for SandboxState { record, .. } in state.sandboxes.values() {
+            if let Some(id) = record.id.strip_prefix(NODE_LOCAL_PREFIX) {
+                ports.extend(record.ports.iter().map(|bound| (id.to_owned(), bound.port)));
+            }
+        }
+        ports
     }
 
     /// Returns the addresses of the sockets that reserve host ports for containers.
     pub async fn reserved_addresses(&self, protocol: Protocol) -> BTreeSet<SocketAddr> {
         let state = self.inner.state.lock().await;
-        let ports = state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports);
-        let ports = ports.map(|bound| bound.port).filter(|port| port.protocol == protocol);
-        let any = IpAddr::from(Ipv4Addr::UNSPECIFIED);
-        ports.map(|port| (port.host_ip.unwrap_or(any), port.published).into()).collect()
+
+        let mut addresses = BTreeSet::new();
+        for bound in state.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
+            if bound.port.protocol == protocol {
+                let ip = bound.port.host_ip.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
+                addresses.insert(SocketAddr::new(ip, bound.port.published));
+            }
+        }
+        addresses
     }
 
     /// Removes all host ports from a sandbox.
@@ -65,12 +77,14 @@ impl NodeNet {
         let mut state = self.inner.state.lock().await;
         let sandbox = state.sandbox_mut(id)?;
         let ports = std::mem::take(&mut sandbox.record.ports);
+
         // Hold the reservations until the rules are removed.
         let _reservations = std::mem::take(&mut sandbox.reservations);
         let record = sandbox.record.clone();
         if ports.is_empty() {
             return Ok(());
         }
+
         self.inner.records.save_sandbox(&record).await?;
         let mut changes = Changes::default();
         self.set_host_rules(&mut state, &mut changes).await?;
@@ -91,6 +105,7 @@ impl NodeNet {
         if ports.is_empty() {
             return Ok(());
         }
+
         let id = &sandbox.record.id;
         let Some(attachment) = state.default_attachment(&sandbox.record) else {
             return Err(NetError::Invalid(format!(
@@ -103,14 +118,18 @@ impl NodeNet {
                 lan.options.kind.driver()
             )));
         }
+
         let target = (attachment.network_id.as_str(), require_ipv4("address", attachment.address)?);
         let mut allocator = PortAllocator::new(id, target, state.gateway_aliases(false));
         for (port, uplink_port) in assign_uplink_ports(&state.ingress_ports) {
             allocator.add_service_port(port.protocol, port.published, uplink_port);
         }
         for (id, other) in &state.sandboxes {
-            other.record.ports.iter().for_each(|bound| allocator.add_sandbox_port(id, bound));
+            for bound in &other.record.ports {
+                allocator.add_sandbox_port(id, bound);
+            }
         }
+
         let allocate_all = move || {
             ports.into_iter().map(|range| allocator.allocate(range)).collect::<Result<Vec<_>>>()
         };

@@ -28,56 +28,73 @@ impl NodeNet {
         let data_path = state.data_path(&self.inner.host);
         let desired = HostRules { data_path, ..state.host_rules() };
         let table_state = state.nftables.check_table().await?;
-        if state.committed_rules.as_ref() == Some(&desired) && table_state == TableState::Unchanged
-        {
+        let is_committed = state.committed_rules.as_ref() == Some(&desired);
+        if is_committed && table_state == TableState::Unchanged {
             return Ok(());
         }
+
         let old = state.committed_rules.take().unwrap_or_default();
-        let operation = || "set host rules".to_owned();
-        state.nftables.commit(desired.replacement_batch(), operation).await?;
+        state.nftables.commit(desired.replacement_batch(), || "set host rules".to_owned()).await?;
         changes.record_rules(table_state);
-        let udp_ports = |rules: &HostRules| -> UdpPorts {
-            let ports = rules.ports.iter().filter(|(key, _)| key.1 == Protocol::Udp);
-            ports.map(|(key, to)| (key.2, *to)).collect()
-        };
-        let (before, after) = (udp_ports(&old), udp_ports(&desired));
-        let changed = &before ^ &after;
+
+        let changed: UdpPorts =
+            udp_ports(&old).symmetric_difference(&udp_ports(&desired)).copied().collect();
         state.committed_rules = Some(desired);
         if !changed.is_empty() {
             // An active UDP flow keeps the destination of its first packet, so delete stale flows.
-            let is_stale = move |flow: &Flow| is_stale(flow, &changed);
-            state.conntrack.delete_ipv4(is_stale).await?;
+            state.conntrack.delete_ipv4(move |flow| is_stale(flow, &changed)).await?;
         }
         Ok(())
     }
 }
 
+fn udp_ports(rules: &HostRules) -> UdpPorts {
+    let mut ports = UdpPorts::new();
+    for (&(_, protocol, published), &target) in &rules.ports {
+        if protocol == Protocol::Udp {
+            ports.insert((published, target));
+        }
+    }
+    ports
+}
+
 /// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
 fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
+    if flow.original.protocol != Protocol::Udp.number() {
+        return false;
+    }
+
+    // This range selects all changed targets of the flow's port.
     let published = flow.original.destination_port;
-    let targets =
-        (published, (Ipv4Addr::UNSPECIFIED, 0))..=(published, (Ipv4Addr::BROADCAST, u16::MAX));
+    let first = (published, (Ipv4Addr::UNSPECIFIED, 0));
+    let last = (published, (Ipv4Addr::BROADCAST, u16::MAX));
+
     let is_untranslated = flow.reply.source == flow.original.destination;
-    flow.original.protocol == Protocol::Udp.number()
-        && changed.range(targets).any(|(_, (address, port))| {
-            is_untranslated || (flow.reply.source == *address && flow.reply.source_port == *port)
-        })
+    let server = (flow.reply.source, flow.reply.source_port);
+    changed.range(first..=last).any(|(_, target)| is_untranslated || *target == server)
 }
 
 impl State {
     /// Maps the gateways of node-local networks to the host address that they stand for. With `reachable_only`, omits the
     /// networks that overlap a host route, whose gateway addresses may belong to other machines.
     pub(super) fn gateway_aliases(&self, reachable_only: bool) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
-        let records = self.networks.values().map(|network| &network.record);
-        let local = records.filter(|n| n.id.starts_with(NODE_LOCAL_PREFIX) && !n.internal);
-        let selected = local.filter(|n| n.reachable || !reachable_only);
-        selected.map(|n| (n.gateway, uplink::host_end(n.slot))).collect()
+        let mut aliases = BTreeMap::new();
+        for record in self.networks.values().map(|network| &network.record) {
+            let has_alias = record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal;
+            if has_alias && (record.reachable || !reachable_only) {
+                aliases.insert(record.gateway, uplink::host_end(record.slot));
+            }
+        }
+        aliases
     }
 
     /// Returns the data-path configuration, or `None` until the other nodes have been received.
     fn data_path(&self, host: &Host) -> Option<DataPath> {
-        let unencrypted = self.networks.values().map(|network| &network.record);
-        let unencrypted = unencrypted.filter(|record| record.vni != 0 && !record.encrypted);
+        let unencrypted = self
+            .networks
+            .values()
+            .map(|network| &network.record)
+            .filter(|record| record.vni != 0 && !record.encrypted);
         let endpoint = host.endpoint();
         Some(DataPath {
             address: endpoint.address,
@@ -95,12 +112,14 @@ impl State {
             gateways: self.gateway_aliases(true),
             ..HostRules::default()
         };
+
         for record in self.networks.values().map(|network| &network.record) {
             if let Egress::Snat(address) = record.uplink.egress {
                 rules.source_addresses.insert(uplink::network_end(record.slot), address);
             }
         }
-        let ingress = self.networks.values().find(|n| n.record.ingress);
+
+        let ingress = self.networks.values().find(|network| network.record.ingress);
         if let Some(network) = ingress {
             let to = uplink::network_end(network.record.slot);
             for (port, uplink_port) in assign_uplink_ports(&self.ingress_ports) {
@@ -108,12 +127,14 @@ impl State {
                 rules.ports.insert(key, (to, uplink_port));
             }
         }
+
         for bound in self.sandboxes.values().flat_map(|sandbox| &sandbox.record.ports) {
             let Some(network) = self.networks.get(&bound.network_id) else { continue };
             let address = match bound.port.host_ip {
                 Some(IpAddr::V4(address)) if !address.is_unspecified() => Some(address),
                 _ => None,
             };
+
             let HostPort { protocol, published, .. } = bound.port;
             let to = (uplink::network_end(network.record.slot), bound.inner);
             rules.ports.insert((address, protocol, published), to);
@@ -121,6 +142,7 @@ impl State {
                 rules.ports.insert((bound.gateway_alias, protocol, published), to);
             }
         }
+
         rules
     }
 }

@@ -32,27 +32,35 @@ pub(super) struct LanLink<'a> {
 impl State {
     /// Returns the LAN attachments in `desired` that the sandbox does not have yet.
     pub(super) fn added_lans(&self, id: &str, desired: &[Attachment]) -> Vec<Attachment> {
-        let existing = self.sandboxes.get(id).map(|sandbox| &sandbox.record);
-        let exists = |a: &Attachment| existing.is_some_and(|r| r.attachments().any(|b| a == b));
-        desired.iter().filter(|a| a.lan.is_some() && !exists(a)).cloned().collect()
+        let mut added: Vec<Attachment> =
+            desired.iter().filter(|attachment| attachment.lan.is_some()).cloned().collect();
+        if let Some(sandbox) = self.sandboxes.get(id) {
+            added.retain(|new| sandbox.record.attachments().all(|existing| existing != new));
+        }
+        added
     }
 
     /// Returns the LAN links of a sandbox.
     pub(super) fn lan_links<'a>(&self, record: &'a SandboxRecord) -> Vec<LanLink<'a>> {
         let default = self.default_attachment(record);
-        let link = |(position, attachment): (usize, &'a Option<Attachment>)| {
-            let attachment = attachment.as_ref()?;
-            let IpAddr::V4(address) = attachment.address else { return None };
-            Some(LanLink {
-                sandbox_id: &record.id,
-                network: attachment.lan.as_ref()?,
-                attachment,
-                address,
-                interface: record.interface_name(position),
-                has_default_route: default == Some(attachment),
-            })
-        };
-        record.links.iter().enumerate().filter_map(link).collect()
+
+        let mut links = Vec::new();
+        for (position, attachment) in record.links.iter().enumerate() {
+            if let Some(attachment) = attachment
+                && let Some(network) = &attachment.lan
+                && let IpAddr::V4(address) = attachment.address
+            {
+                links.push(LanLink {
+                    sandbox_id: &record.id,
+                    network,
+                    attachment,
+                    address,
+                    interface: record.interface_name(position),
+                    has_default_route: default == Some(attachment),
+                });
+            }
+        }
+        links
     }
 }
 
@@ -65,8 +73,12 @@ impl NodeNet {
         id: &str,
         added: &[Attachment],
     ) -> Result<()> {
+        if added.is_empty() {
+            return Ok(());
+        }
         let Some(sandbox) = state.sandboxes.get(id) else { return Ok(()) };
-        let Some(ns) = sandbox.ns.as_ref().filter(|_| !added.is_empty()) else { return Ok(()) };
+        let Some(ns) = &sandbox.ns else { return Ok(()) };
+
         let container = Links::open(ns).await?;
         for link in state.lan_links(&sandbox.record) {
             if added.contains(link.attachment) {
@@ -81,8 +93,10 @@ impl NodeNet {
     /// Restores a sandbox's LAN links and their configuration. `observed` is the current state of its namespace `ns`.
     pub(super) async fn repair_lan_links(
         &self,
-        (state, record): (&State, &SandboxRecord),
-        (ns, observed): (&NetNs, &NamespaceState),
+        state: &State,
+        record: &SandboxRecord,
+        ns: &NetNs,
+        observed: &NamespaceState,
         changes: &mut Changes,
     ) -> Result<()> {
         for link in state.lan_links(record) {
@@ -91,6 +105,7 @@ impl NodeNet {
             if link.is_configured(observed) && !needs_route {
                 continue;
             }
+
             let container = Links::open(ns).await?;
             if !observed.links.contains_key(&link.interface) {
                 self.create_lan_link(state, &link, &container).await?;
@@ -107,13 +122,20 @@ impl NodeNet {
     /// Deletes the selected LAN links of a sandbox. A namespace is destroyed asynchronously, and until then its links
     /// would prevent the next container from using the same IP or MAC address.
     pub(super) async fn delete_lan_links(
-        (state, record): (&State, &SandboxRecord),
+        state: &State,
+        record: &SandboxRecord,
         ns: Option<&NetNs>,
         only: Option<&Attachment>,
     ) -> Result<()> {
+        let Some(ns) = ns else { return Ok(()) };
         let mut links = state.lan_links(record);
-        links.retain(|link| only.is_none_or(|only| only == link.attachment));
-        let Some(ns) = ns.filter(|_| !links.is_empty()) else { return Ok(()) };
+        if let Some(only) = only {
+            links.retain(|link| link.attachment == only);
+        }
+        if links.is_empty() {
+            return Ok(());
+        }
+
         let container = Links::open(ns).await?;
         for link in links {
             container.delete(&link.temporary_name()).await?;
@@ -128,14 +150,19 @@ impl NodeNet {
         link: &LanLink<'_>,
         container: &Links,
     ) -> Result<()> {
-        let (options, name) = (&link.network.options, link.temporary_name());
-        let user = (link.sandbox_id, link.attachment.network_id.as_str());
-        let parent = self.prepare_parent(state, user, options).await?;
+        let options = &link.network.options;
+        let network_id = &link.attachment.network_id;
+        let parent = self.prepare_parent(state, link.sandbox_id, network_id, options).await?;
+
         let derived = options.kind.has_own_mac().then(|| naming::container_mac(link.address));
-        let (host, mac) = (&self.inner.host.links, link.attachment.mac.or(derived));
+        let mac = link.attachment.mac.or(derived);
+
         // A crash may have left the link behind.
+        let name = link.temporary_name();
         container.delete(&name).await?;
-        host.add_lan_link(&name, (parent.as_str(), options.kind), mac, container.ns()).await?;
+
+        let host = &self.inner.host.links;
+        host.add_lan_link(&name, &parent, options.kind, mac, container.ns()).await?;
         container.rename(&name, &link.interface).await?;
         sysctl::write_values(container.ns(), link.sysctls()).await
     }
@@ -154,6 +181,7 @@ impl LanLink<'_> {
         if self.network.ipv6.is_some() || self.attachment.extra.iter().any(IpAddr::is_ipv6) {
             values.push((format!("ipv6/conf/{interface}/disable_ipv6"), "0".to_owned()));
         }
+
         let requested = self.attachment.interface.sysctls.iter();
         values.extend(requested.map(|entry| (entry.path(interface), entry.value.clone())));
         values
@@ -170,9 +198,13 @@ impl LanLink<'_> {
 
     fn is_configured(&self, observed: &NamespaceState) -> bool {
         let Some(&(index, true)) = observed.links.get(&self.interface) else { return false };
-        let has = |address: IpAddr| observed.addresses.contains(&(index, address));
-        has(self.address.into())
-            && self.network.ipv6.is_none_or(|ipv6| has(self.address6(ipv6).into()))
+        if !observed.addresses.contains(&(index, self.address.into())) {
+            return false;
+        }
+
+        self.network
+            .ipv6
+            .is_none_or(|ipv6| observed.addresses.contains(&(index, self.address6(ipv6).into())))
     }
 
     /// Assigns the addresses and brings the link up.
@@ -180,6 +212,7 @@ impl LanLink<'_> {
         let name = &self.interface;
         container.add_address(name, self.address.into(), self.network.subnet.prefix_len()).await?;
         container.set_up(name).await?;
+
         for address in self.attachment.extra.iter().copied() {
             let prefix_len = match address {
                 IpAddr::V4(_) => LINK_LOCAL_PREFIX_LEN,
@@ -188,18 +221,22 @@ impl LanLink<'_> {
             };
             container.add_address(name, address, prefix_len).await?;
         }
+
         match self.network.ipv6 {
             Some(ipv6) => self.configure_ipv6(container, ipv6).await,
             None => Ok(()),
         }
     }
 
-    /// Only LAN networks provide an IPv6 default route, so the first external one does.
+    /// Adds the IPv6 address and routes. Only LAN networks provide an IPv6 default route. If a
+    /// container has several external ones, the first that is configured keeps the route.
     async fn configure_ipv6(&self, container: &Links, ipv6: Ipv6Subnet) -> Result<()> {
-        let (link, address) = (container.index(&self.interface).await?, self.address6(ipv6));
+        let link = container.index(&self.interface).await?;
+        let address = self.address6(ipv6);
         container
             .add_address_by_index(link, address.into(), ipv6.subnet.prefix_len(), true)
             .await?;
+
         let mut routes = vec![(ipv6.subnet.trunc(), Route6::Link { link })];
         let existing = Links::read_namespace(container.ns()).await?.routes6;
         if self.network.is_external() && !existing.contains(&Ipv6Net::default()) {
@@ -210,6 +247,7 @@ impl LanLink<'_> {
             };
             routes.push((Ipv6Net::default(), route));
         }
+
         container.set_routes6(routes).await?;
         // If the parent has no carrier, the address becomes usable later.
         let _ = container.wait_address6(address).await;
@@ -221,6 +259,7 @@ impl LanLink<'_> {
         if !self.has_default_route {
             return Ok(());
         }
+
         let link = container.index(&self.interface).await?;
         let route = if self.network.options.kind.uses_gateway() {
             Route::Via { gateway: self.network.gateway, link }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{NodeNet, State};
 use crate::error::{NetError, Result};
-use crate::lan::{LanOptions, parse_vlan};
+use crate::lan::{LanKind, LanOptions, parse_vlan};
 use crate::netlink::link::Link;
 
 impl NodeNet {
@@ -29,8 +29,10 @@ impl NodeNet {
 
     /// Deletes the managed parent interfaces that no container uses, except those in `keep`.
     pub async fn release_parents(&self, mut keep: BTreeSet<String>) -> Result<()> {
-        let (state, host) = (self.inner.state.lock().await, &self.inner.host.links);
-        keep.extend(state.parent_users().map(|(parent, ..)| parent));
+        let state = self.inner.state.lock().await;
+        let host = &self.inner.host.links;
+
+        keep.extend(state.parent_users().into_iter().map(|user| user.parent));
         for link in host.list().await? {
             if link.is_managed && !keep.contains(&link.name) {
                 host.delete(&link.name).await?;
@@ -43,31 +45,37 @@ impl NodeNet {
     pub(super) async fn prepare_parent(
         &self,
         state: &State,
-        (sandbox_id, network_id): (&str, &str),
+        sandbox_id: &str,
+        network_id: &str,
         options: &LanOptions,
     ) -> Result<String> {
         let link = self.find_or_create_parent(network_id, options).await?;
         require_up(&link)?;
-        let conflict = state.parent_users().find(|(parent, user, other)| {
-            *parent == link.name
-                && *user != (sandbox_id, network_id)
-                && !options.kind.can_share_parent(other.kind)
-        });
-        match conflict {
-            None => Ok(link.name),
-            Some((parent, _, other)) => Err(NetError::Invalid(format!(
-                "parent interface {parent} is in use by a container whose {} mode does not allow \
-                 sharing it with this network",
-                other.kind.driver()
-            ))),
+
+        for user in state.parent_users() {
+            let is_same_link = user.sandbox_id == sandbox_id && user.network_id == network_id;
+            if user.parent == link.name
+                && !is_same_link
+                && !options.kind.can_share_parent(user.kind)
+            {
+                return Err(NetError::Invalid(format!(
+                    "parent interface {} is in use by a container whose {} mode does not allow \
+                     sharing it with this network",
+                    user.parent,
+                    user.kind.driver()
+                )));
+            }
         }
+        Ok(link.name)
     }
 
     async fn find_or_create_parent(&self, network_id: &str, options: &LanOptions) -> Result<Link> {
-        let (host, name) = (&self.inner.host.links, options.parent_name(network_id));
+        let host = &self.inner.host.links;
+        let name = options.parent_name(network_id);
         if let Some(link) = host.find(&name).await? {
             return Ok(link);
         }
+
         if options.parent.is_none() {
             host.add_dummy(&name).await?;
         } else {
@@ -81,20 +89,35 @@ impl NodeNet {
     /// Returns the base interface and the VLAN ID from which the missing interface `name` can be created.
     async fn find_vlan_base(&self, name: &str) -> Result<(Link, u16)> {
         let (base, id) = parse_vlan(name)?.ok_or_else(|| missing(name))?;
-        Ok((self.inner.host.links.find(base).await?.ok_or_else(|| missing(base))?, id))
+        let link = self.inner.host.links.find(base).await?.ok_or_else(|| missing(base))?;
+        Ok((link, id))
     }
 }
 
+/// A LAN attachment and the parent interface that it uses.
+struct ParentUser<'a> {
+    parent: String,
+    sandbox_id: &'a str,
+    network_id: &'a str,
+    kind: LanKind,
+}
+
 impl State {
-    /// Returns the parent interface of each LAN attachment, with the IDs of its sandbox and network.
-    fn parent_users(&self) -> impl Iterator<Item = (String, (&str, &str), &LanOptions)> {
-        self.sandboxes.iter().flat_map(|(id, sandbox)| {
-            sandbox.record.attachments().filter_map(move |attachment| {
-                let (network, options) =
-                    (&attachment.network_id, &attachment.lan.as_ref()?.options);
-                Some((options.parent_name(network), (id.as_str(), network.as_str()), options))
-            })
-        })
+    fn parent_users(&self) -> Vec<ParentUser<'_>> {
+        let mut users = Vec::new();
+        for (sandbox_id, sandbox) in &self.sandboxes {
+            for attachment in sandbox.record.attachments() {
+                let Some(lan) = &attachment.lan else { continue };
+                let network_id = &attachment.network_id;
+                users.push(ParentUser {
+                    parent: lan.options.parent_name(network_id),
+                    sandbox_id,
+                    network_id,
+                    kind: lan.options.kind,
+                });
+            }
+        }
+        users
     }
 }
 

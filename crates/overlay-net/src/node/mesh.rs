@@ -32,18 +32,23 @@ impl NodeNet {
     /// not in a cluster. `vxlan_port` must be the same on all nodes.
     pub async fn set_data_path(&self, address: IpAddr, vxlan_port: u16) -> Result<()> {
         let endpoint = LocalEndpoint { address: require_ipv4("data path", address)?, vxlan_port };
-        let (mut state, host) = (self.inner.state.lock().await, &self.inner.host);
+        let mut state = self.inner.state.lock().await;
+        let host = &self.inner.host;
         if host.endpoint() == endpoint {
             return Ok(());
         }
+
         self.inner.underlay.set_address(&host.links, endpoint.address).await?;
         host.set_endpoint(endpoint);
         if endpoint.address.is_loopback() {
             self.inner.records.delete_nodes().await?;
             state.peer_addresses = None;
         }
+
         // The VXLAN devices still use the old address, so force the next apply to read them from the kernel.
-        state.networks.values_mut().for_each(|network| network.kernel_state = None);
+        for network in state.networks.values_mut() {
+            network.kernel_state = None;
+        }
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
@@ -52,6 +57,7 @@ impl NodeNet {
         if state.peer_addresses.as_ref() == Some(&nodes) {
             return Ok(());
         }
+
         self.inner.records.update_nodes(&nodes).await?;
         state.peer_addresses = Some(nodes);
         self.set_host_rules(&mut state, &mut Changes::default()).await
@@ -79,12 +85,10 @@ impl NodeNet {
     pub async fn probe(&self, network_id: &str) -> Result<ProbeReport> {
         let state = self.inner.state.lock().await;
         let network = state.network(network_id)?;
-        let unknown = || NetError::UnknownNetwork(network_id.to_owned());
-        let table = network.table.as_ref().ok_or_else(unknown)?;
-        let target = |peer: &Peer| {
-            let underlay = require_ipv4("data path", peer.underlay).ok()?;
-            Some(Target { node_id: peer.id.clone(), underlay, node_address: peer.node_address })
+        let Some(table) = &network.table else {
+            return Err(NetError::UnknownNetwork(network_id.to_owned()));
         };
+
         let host = &self.inner.host;
         let probe = Probe {
             ns: network.ns().clone(),
@@ -92,10 +96,16 @@ impl NodeNet {
             vni: table.vni,
             mtu: network.record.mtu,
             node_address: table.node_address,
-            targets: table.peers.iter().filter_map(target).collect(),
+            targets: table.peers.iter().filter_map(probe_target).collect(),
             spoof_ports: [false, true].map(|encrypted| self.data_path_port(encrypted)),
         };
+
         drop(state);
         probe.run().await
     }
+}
+
+fn probe_target(peer: &Peer) -> Option<Target> {
+    let underlay = require_ipv4("data path", peer.underlay).ok()?;
+    Some(Target { node_id: peer.id.clone(), underlay, node_address: peer.node_address })
 }

@@ -1,7 +1,7 @@
 //! Creates the network namespaces of new sandboxes (ADR 97). A namespace has no pin or record until a sandbox adopts it, so it
 //! is created without the node's lock and cannot outlive the daemon.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -52,7 +52,9 @@ impl NamespaceFactory {
         {
             return Ok(spare);
         }
-        Ok(create_namespace(spares, userns).await?.0)
+
+        let (namespace, _guard) = create_namespace(spares, userns).await?;
+        Ok(namespace)
     }
 
     /// Adds a spare namespace unless the limit is reached, and returns its expiry time.
@@ -61,6 +63,7 @@ impl NamespaceFactory {
         if spares.len() >= MAX_SPARES {
             return Ok(None);
         }
+
         let (namespace, mut spares) = create_namespace(spares, None).await?;
         let expiry = Instant::now() + SPARE_LIFETIME;
         spares.push_back((expiry, namespace));
@@ -122,17 +125,26 @@ impl State {
     ) -> Result<Arc<ReservedIds>> {
         self.reserved_ids.retain(|ids| ids.strong_count() > 0);
         let pending: Vec<_> = self.reserved_ids.iter().filter_map(Weak::upgrade).collect();
-        let records = self.sandboxes.values().map(|sandbox| &sandbox.record);
-        let layouts = records.clone().filter_map(|record| record.id_layout.as_ref());
-        let layouts = layouts.chain(pending.iter().map(|ids| &ids.layout));
-        let owners = records.filter_map(|record| record.ids);
-        let owners = owners.chain(pending.iter().map(|ids| ids.owner));
+
+        let mut used = BTreeSet::new();
+        let mut layouts = Vec::new();
+        for sandbox in self.sandboxes.values() {
+            used.extend(sandbox.record.ids);
+            layouts.extend(&sandbox.record.id_layout);
+        }
+        for ids in &pending {
+            used.insert(ids.owner);
+            layouts.push(&ids.layout);
+        }
         // The range of a group stays in use after the container that reserved it is removed.
-        let used = owners.chain(layouts.clone().map(|layout| layout.base)).collect();
-        let exhausted =
-            || NetError::UserNamespace(io::Error::other("no UID ranges available on this node"));
-        let owner = id_layout::find_free_range(&used, id).ok_or_else(exhausted)?;
-        let ids = Arc::new(ReservedIds { owner, layout: IdLayout::new(config, owner, layouts) });
+        used.extend(layouts.iter().map(|layout| layout.base));
+
+        let Some(owner) = id_layout::find_free_range(&used, id) else {
+            let error = io::Error::other("no UID ranges available on this node");
+            return Err(NetError::UserNamespace(error));
+        };
+        let layout = IdLayout::new(config, owner, layouts.into_iter());
+        let ids = Arc::new(ReservedIds { owner, layout });
         self.reserved_ids.push(Arc::downgrade(&ids));
         Ok(ids)
     }

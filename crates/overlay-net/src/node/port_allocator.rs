@@ -76,8 +76,10 @@ impl PortAllocator {
         if target == 0 {
             return Err(NetError::Invalid(format!("invalid target port 0 for sandbox {id}")));
         }
+
         let address = host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
         let gateway_alias = address.and_then(|address| self.gateways.get(&address).copied());
+
         let cursor_key = (host_ip, protocol, range.published);
         let start = self.cursors.get(&cursor_key).copied().unwrap_or(first);
         let mut port = HostPort { host_ip, published: start, target, protocol };
@@ -90,30 +92,41 @@ impl PortAllocator {
         if first < last {
             self.cursors.insert(cursor_key, port.published);
         }
+
+        // If port 0 was requested, the kernel has chosen one.
         port.published = reservation.port;
-        let (network_id, inner) = (self.network_id.clone(), self.uplink_port(&port)?);
-        let bound = BoundPort { port, network_id, address: self.address, inner, gateway_alias };
+        let inner = self.uplink_port(&port)?;
+        let bound = BoundPort {
+            port,
+            network_id: self.network_id.clone(),
+            address: self.address,
+            inner,
+            gateway_alias,
+        };
         self.add_sandbox_port(&id, &bound);
         Ok((bound, reservation))
     }
 
     fn try_reserve(&self, port: &HostPort, address: Option<Ipv4Addr>) -> Result<Reservation> {
-        let in_use = |holder| NetError::PortInUse {
+        if let Some(holders) = self.holders.get(&(port.protocol, port.published))
+            && let Some((_, holder)) = holders.iter().find(|(ip, _)| overlaps(*ip, port.host_ip))
+        {
+            return Err(self.in_use_error(port, holder.clone()));
+        }
+
+        reserve(address, port.protocol, port.published).map_err(|error| match error.errno() {
+            Some(libc::EADDRINUSE) => self.in_use_error(port, PortHolder::Process),
+            _ => error,
+        })
+    }
+
+    fn in_use_error(&self, port: &HostPort, holder: PortHolder) -> NetError {
+        NetError::PortInUse {
             address: (port.host_ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), port.published).into(),
             protocol: port.protocol.name(),
             requested_by: format!("sandbox {}", self.sandbox_id),
             holder,
-        };
-        let is_wildcard = |ip: Option<IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
-        let overlaps = |ip| is_wildcard(ip) || is_wildcard(port.host_ip) || ip == port.host_ip;
-        let mut holders = self.holders.get(&(port.protocol, port.published)).into_iter().flatten();
-        if let Some((_, holder)) = holders.find(|(ip, _)| overlaps(*ip)) {
-            return Err(in_use(holder.clone()));
         }
-        reserve(address, port.protocol, port.published).map_err(|error| match error.errno() {
-            Some(libc::EADDRINUSE) => in_use(PortHolder::Process),
-            _ => error,
-        })
     }
 
     /// Returns the intermediate port on the uplink, which only has to be unique per network and protocol.
@@ -127,6 +140,16 @@ impl PortAllocator {
             })?;
         }
         Ok(candidate)
+    }
+}
+
+/// Returns whether bindings to two host addresses conflict. `None` stands for all addresses.
+fn overlaps(first: Option<IpAddr>, second: Option<IpAddr>) -> bool {
+    match (first, second) {
+        (Some(first), Some(second)) => {
+            first.is_unspecified() || second.is_unspecified() || first == second
+        }
+        _ => true,
     }
 }
 

@@ -41,6 +41,7 @@ fn bind_socket(addr: SocketAddrV4, protocol: Protocol) -> nix::Result<Reservatio
         // Allow binding while closed connections of a previous owner are lingering.
         setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     }
+
     bind(socket.as_raw_fd(), &SockaddrIn::from(addr))?;
     let port = getsockname::<SockaddrIn>(socket.as_raw_fd())?.port();
     Ok(Reservation { port, _socket: socket })

@@ -65,14 +65,17 @@ impl NodeNet {
     /// Returns the namespaces that have changed since their last successful repair, or whose repair interval has
     /// elapsed. Takes a few system calls per namespace, regardless of its contents.
     pub async fn due_repairs(&self) -> DueRepairs {
-        let (mut state, records) = (self.inner.state.lock().await, &self.inner.records);
+        let mut state = self.inner.state.lock().await;
+        let records = &self.inner.records;
         let mut due = DueRepairs::default();
+
         for (id, sandbox) in state.sandboxes.iter_mut().filter(|(_, sandbox)| sandbox.ready) {
             let is_current = sandbox.watch.is_current(SANDBOX_INTERVAL);
             if !is_current || !netns::is_pinned(&records.sandbox_pin(id)) {
                 due.sandboxes.push(id.clone());
             }
         }
+
         // The uplink and the MTU of every network depend on the host.
         let is_host_current = state.watch.is_current(NETWORK_INTERVAL);
         for (id, network) in &mut state.networks {
@@ -81,6 +84,7 @@ impl NodeNet {
                 due.networks.push(id.clone());
             }
         }
+
         due.host = !is_host_current || !state.nftables.is_unchanged();
         due
     }
@@ -93,6 +97,7 @@ impl NodeNet {
             let outcome = self.reconcile_network(id).await;
             repairs.extend(Repair::new(format!("network {name}"), outcome));
         }
+
         self.inner.records.write_pending().await;
         if due.host {
             repairs.extend(Repair::new("host".to_owned(), self.reconcile_host().await));
@@ -108,22 +113,27 @@ impl NodeNet {
 
     async fn network_name(&self, id: &str) -> String {
         let state = self.inner.state.lock().await;
-        state.networks.get(id).map_or_else(|| id.to_owned(), |n| n.record.name.clone())
+        state.networks.get(id).map_or(id, |network| &network.record.name).to_owned()
     }
 
     async fn reconcile_network(&self, id: &str) -> Result<Changes> {
-        let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
+        let mut state = self.inner.state.lock().await;
+        let mut changes = Changes::default();
+
         // The network may have been removed since it was listed, or may not have been applied yet.
-        let Some(table) = state.networks.get(id).and_then(|n| n.table.clone()) else {
+        let Some(table) = state.networks.get(id).and_then(|network| network.table.clone()) else {
             return Ok(changes);
         };
+
         let network = state.network_mut(id)?;
         network.watch.begin_read(network.links.ns(), Groups::ALL).await?;
         self.reconcile(&mut state, &table, Baseline::Kernel, &mut changes).await?;
+
         // Restore sysctls after links, because some sysctls are per link.
         for path in state.network(id)?.restore_sysctls().await? {
             changes.record(ObjectKind::Sysctl, path);
         }
+
         let network = state.network_mut(id)?;
         network.snapshot_rules().await?;
         network.watch.finish_read();
@@ -135,6 +145,7 @@ impl NodeNet {
         let Some(sandbox) = state.sandboxes.get_mut(id).filter(|sandbox| sandbox.ready) else {
             return Ok(Changes::default());
         };
+
         if let Some(ns) = &sandbox.ns {
             sandbox.watch.begin_read(ns, Groups::ALL).await?;
         }
@@ -150,6 +161,7 @@ impl NodeNet {
         if ns.pin(&self.inner.records.sandbox_pin(id))? {
             changes.record(ObjectKind::Namespace, id);
         }
+
         let observed = Links::read_namespace(ns).await?;
         let veths = state.veths(id)?;
         let damaged: Vec<_> =
@@ -165,20 +177,28 @@ impl NodeNet {
                 veth.restore(&container, missing, &mut changes).await?;
             }
         }
-        self.repair_lan_links((state, &sandbox.record), (ns, &observed), &mut changes).await?;
+
+        self.repair_lan_links(state, &sandbox.record, ns, &observed, &mut changes).await?;
         Ok(changes)
     }
 
     async fn reconcile_host(&self) -> Result<Changes> {
-        let (mut state, mut changes) = (self.inner.state.lock().await, Changes::default());
+        let mut state = self.inner.state.lock().await;
+        let mut changes = Changes::default();
         state.watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
+
         let mut settings = sysctl::host_settings();
-        for network in state.networks.values().filter(|n| !n.record.internal && n.table.is_some()) {
+        for network in state
+            .networks
+            .values()
+            .filter(|network| !network.record.internal && network.table.is_some())
+        {
             settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {
             changes.record(ObjectKind::Sysctl, path);
         }
+
         self.set_host_rules(&mut state, &mut changes).await?;
         state.nftables.capture_inventory().await?;
         state.watch.finish_read();

@@ -38,6 +38,7 @@ impl NodeNet {
         let links = Links::open(&host_ns).await?;
         sysctl::write(&host_ns, sysctl::host_settings()).await?;
         rps::enable_global_rfs(&host_ns).await?;
+
         let records = RecordStore::open(&config.run_dir).await?;
         let state = State {
             networks: restore_networks(&records).await?,
@@ -52,30 +53,35 @@ impl NodeNet {
             watch: Watch::default(),
             host_routes: Default::default(),
         };
+
         let zone_marker = records.firewall_zone_marker();
         let firewall = HostFirewall::open(&host_ns, config.manage_firewall, zone_marker).await?;
-        let firewall = Mutex::new(firewall);
-        let encrypted = state.networks.values().filter(|n| n.record.encrypted);
-        let restored_vnis = encrypted.map(|n| n.record.vni).collect();
+
+        let restored_vnis = state
+            .networks
+            .values()
+            .filter(|network| network.record.encrypted)
+            .map(|network| network.record.vni)
+            .collect();
         let launcher =
             Launcher { command: config.tunnel_command, dir: records.tunnel_dir(), host_ns };
         let tunnel = Tunnel::new(launcher, records.load_keyring().await?, restored_vnis);
+
         let underlay_cache = Underlay::open(&links, underlay).await?;
         let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
-        let host = Host::new(links, endpoint);
-        let (state, deletion_tasks) = (Mutex::new(state), TaskTracker::new());
         let inner = Inner {
-            host,
+            host: Host::new(links, endpoint),
             records,
             underlay: underlay_cache,
             tunnel,
-            state,
-            firewall,
-            deletion_tasks,
+            state: Mutex::new(state),
+            firewall: Mutex::new(firewall),
+            deletion_tasks: TaskTracker::new(),
             deletion_slots: Semaphore::new(MAX_CONCURRENT_DELETIONS),
             namespaces: NamespaceFactory::default(),
             resolver_sockets: parking_lot::Mutex::default(),
         };
+
         let node = Self { inner: Arc::new(inner) };
         let mut changes = Changes::default();
         node.set_host_rules(&mut *node.inner.state.lock().await, &mut changes).await?;
@@ -95,6 +101,7 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
             records.delete_network(&id).await?;
         }
     }
+
     for id in records.network_pins().await? {
         if !networks.contains_key(&id) {
             netns::delete(&records.network_pin(&id))?;
@@ -105,17 +112,26 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
 
 /// Reserves a sandbox's ports again. The rules forward to the container even if another process has bound a port.
 fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
-    let restore = |BoundPort { port, gateway_alias, .. }: &BoundPort| {
-        let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
-        reserve(gateway_alias.or(address), port.protocol, port.published)
-    };
-    let (reservations, failures): (Vec<_>, Vec<_>) =
-        ports.iter().map(restore).partition(Result::is_ok);
-    if let Some(Err(error)) = failures.first() {
+    let mut reservations = Vec::new();
+    let mut failures = Vec::new();
+    for bound in ports {
+        match restore_reservation(bound) {
+            Ok(reservation) => reservations.push(reservation),
+            Err(error) => failures.push(error),
+        }
+    }
+
+    if let Some(error) = failures.first() {
         let count = failures.len();
         tracing::warn!(sandbox = id, count, %error, "failed to restore published port reservation");
     }
-    reservations.into_iter().flatten().collect()
+    reservations
+}
+
+fn restore_reservation(bound: &BoundPort) -> Result<Reservation> {
+    let port = bound.port;
+    let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
+    reserve(bound.gateway_alias.or(address), port.protocol, port.published)
 }
 
 async fn restore_sandboxes(
@@ -129,19 +145,18 @@ async fn restore_sandboxes(
             records.delete_sandbox(&id).await?;
             continue;
         }
-        let (sandbox_id, ports) = (id.clone(), record.ports.clone());
-        let reservations = if ports.is_empty() {
+
+        let reservations = if record.ports.is_empty() {
             Vec::new()
         } else {
+            let sandbox_id = id.clone();
+            let ports = record.ports.clone();
             host.run(move || restore_reservations(&sandbox_id, &ports)).await?
         };
         let ns = Some(NetNs::open(&records.sandbox_pin(&id))?);
-        let routed_subnets = BTreeMap::new();
-        sandboxes.insert(
-            id,
-            SandboxState { ns, routed_subnets, reservations, ..SandboxState::new(record) },
-        );
+        sandboxes.insert(id, SandboxState { ns, reservations, ..SandboxState::new(record) });
     }
+
     for id in records.sandbox_pins().await? {
         if !sandboxes.contains_key(&id) {
             netns::delete(&records.sandbox_pin(&id))?;

@@ -23,7 +23,7 @@ use crate::netlink::link::{Link, Links};
 use crate::network::LocalEndpointLink;
 use crate::network::veth::VethLink;
 use crate::port_range::PortRange;
-use crate::record::{NetworkRecord, SandboxRecord};
+use crate::record::SandboxRecord;
 use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
 
 /// Maximum number of concurrent link deletions. Each needs a thread, and concurrent deletions share RCU grace periods.
@@ -59,18 +59,26 @@ impl NodeNet {
     /// If the sandbox exists, it is verified, repaired and updated to match the attachments.
     pub async fn ensure_sandbox(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
         validate_id("sandbox", id)?;
+
+        // A new namespace is created without the lock, so that other changes can proceed.
         let mut created: Option<(NewNamespace, Option<Arc<ReservedIds>>)> = None;
         let mut state = self.lock_after_deletion(id).await;
         if !state.sandboxes.contains_key(id) {
-            let ids = config.userns.clone().map(|userns| state.reserve_ids(id, userns));
-            let ids = ids.transpose()?;
+            let ids = match config.userns.clone() {
+                Some(userns) => Some(state.reserve_ids(id, userns)?),
+                None => None,
+            };
             drop(state);
+
             let userns = ids.as_deref().map(ReservedIds::userns);
             created = Some((self.inner.namespaces.create(userns).await?, ids));
             state = self.lock_after_deletion(id).await;
         }
         // A concurrent call may have created the sandbox in the meantime.
-        let created = created.filter(|_| !state.sandboxes.contains_key(id));
+        if state.sandboxes.contains_key(id) {
+            created = None;
+        }
+
         let is_new = created.is_some();
         let added_lans = state.added_lans(id, &config.attachments);
         let namespace = if let Some((namespace, ids)) = created {
@@ -80,6 +88,7 @@ impl NodeNet {
             self.update_attachments(&mut state, id, config.attachments).await?;
             None
         };
+
         if !state.sandbox_mut(id)?.ready {
             let mut result = self.build_sandbox(&mut state, id, namespace).await;
             if result.is_ok() {
@@ -93,6 +102,7 @@ impl NodeNet {
             }
             state.sandbox_mut(id)?.ready = true;
         }
+
         Ok(self.to_sandbox(&state.sandbox_mut(id)?.record))
     }
 
@@ -133,18 +143,26 @@ impl NodeNet {
         config: SandboxConfig,
         ids: Option<Arc<ReservedIds>>,
     ) -> Result<()> {
-        let (ids, id_layout) = ids.map(|ids| (ids.owner, ids.layout.clone())).unzip();
-        let record =
-            SandboxRecord { id: id.to_owned(), ids, id_layout, ..SandboxRecord::default() };
-        let mut sandbox = SandboxState::new(record);
-        let exact_name = |attachment: &Attachment| match &attachment.interface.name {
-            InterfaceName::Exact(name) => Some(name.clone()),
-            InterfaceName::Default | InterfaceName::Prefix(_) => None,
+        let record = SandboxRecord {
+            id: id.to_owned(),
+            ids: ids.as_ref().map(|ids| ids.owner),
+            id_layout: ids.as_ref().map(|ids| ids.layout.clone()),
+            ..SandboxRecord::default()
         };
-        let reserved: Vec<String> = config.attachments.iter().filter_map(exact_name).collect();
+        drop(ids);
+        let mut sandbox = SandboxState::new(record);
+
+        // A generated interface name must not take one that a later attachment requests.
+        let mut reserved = Vec::new();
+        for attachment in &config.attachments {
+            if let InterfaceName::Exact(name) = &attachment.interface.name {
+                reserved.push(name.clone());
+            }
+        }
         for attachment in config.attachments {
             state.attach(&mut sandbox, attachment, &reserved)?;
         }
+
         self.publish(state, &mut sandbox, config.ports).await?;
         self.inner.records.save_sandbox(&sandbox.record).await?;
         state.sandboxes.insert(sandbox.record.id.clone(), sandbox);
@@ -162,6 +180,7 @@ impl NodeNet {
             Ok(ns)
         };
         let ns = spawn_blocking(pin_namespace).await??;
+
         // A sandbox without networks may never get a resolver. Otherwise, its sockets are bound again.
         if record.attachments().next().is_some() {
             self.inner.resolver_sockets.lock().insert(record.id.clone(), resolver_sockets);
@@ -176,15 +195,18 @@ impl NodeNet {
         id: &str,
         mut new: Option<NewNamespace>,
     ) -> Result<()> {
-        let (pin, record) = (self.inner.records.sandbox_pin(id), &state.sandbox_mut(id)?.record);
+        let pin = self.inner.records.sandbox_pin(id);
+        let record = &state.sandbox_mut(id)?.record;
         if new.is_none() && !netns::is_pinned(&pin) {
             new = Some(self.inner.namespaces.create(record.userns()).await?);
         }
+
         let is_new = new.is_some();
         let ns = match new {
             Some(new) => self.adopt_namespace(record, new).await?,
             None => NetNs::open(&pin)?,
         };
+
         let mut created = Vec::new();
         for veth in state.veths(id)? {
             let router = &state.network(&veth.network.id)?.links;
@@ -197,18 +219,20 @@ impl NodeNet {
         for (network, address, local_link) in created {
             state.network_mut(&network)?.record_attached(address, local_link);
         }
+
         let sandbox = state.sandbox_mut(id)?;
         sandbox.ns = Some(ns);
         let record = sandbox.record.clone();
-        let mut networks: BTreeSet<_> = record.ports.iter().map(|p| p.network_id.clone()).collect();
-        let has_ports = !record.ports.is_empty();
+
+        let mut networks: BTreeSet<_> =
+            record.ports.iter().map(|port| port.network_id.clone()).collect();
         // The ingress network's rules control whether the container may open outbound connections.
         networks.extend(state.ingress_network_id().filter(|id| record.is_attached_to(id)));
         let mut changes = Changes::default();
         for network in networks {
             state.set_network_rules(&network, &mut changes).await?;
         }
-        if has_ports {
+        if !record.ports.is_empty() {
             self.set_host_rules(state, &mut changes).await?;
         }
         Ok(())
@@ -224,16 +248,19 @@ impl NodeNet {
     ) -> Result<()> {
         let router = &state.network(network)?.links;
         let by_name: BTreeMap<_, _> = links.iter().map(|link| (link.name.as_str(), link)).collect();
+
         for record in state.sandboxes.values().map(|sandbox| &sandbox.record) {
             if !record.is_attached_to(network) {
                 continue;
             }
             let veths = state.veths(&record.id)?;
             let Some(veth) = veths.iter().find(|veth| veth.network.id == network) else { continue };
+
             let existing = by_name.get(veth.name().as_str());
             if existing.is_some_and(|link| link.up && link.mtu == veth.network.container_mtu()) {
                 continue;
             }
+
             let pin = self.inner.records.sandbox_pin(&record.id);
             let container = Links::open(&NetNs::open(&pin)?).await?;
             match existing {
@@ -255,12 +282,14 @@ impl NodeNet {
         changes: &mut Changes,
     ) -> Result<()> {
         let subnets: Vec<Ipv4Net> = state.network(network)?.record.subnets().collect();
-        let is_outdated = |sandbox: &&SandboxState| {
-            sandbox.record.is_attached_to(network)
-                && sandbox.routed_subnets.get(network) != Some(&subnets)
-        };
-        let outdated: Vec<String> =
-            state.sandboxes.values().filter(is_outdated).map(|s| s.record.id.clone()).collect();
+        let outdated: Vec<String> = state
+            .sandboxes
+            .values()
+            .filter(|sandbox| sandbox.record.is_attached_to(network))
+            .filter(|sandbox| sandbox.routed_subnets.get(network) != Some(&subnets))
+            .map(|sandbox| sandbox.record.id.clone())
+            .collect();
+
         for id in outdated {
             let pin = self.inner.records.sandbox_pin(&id);
             state.sandbox_mut(&id)?.watch.invalidate();
@@ -270,6 +299,7 @@ impl NodeNet {
                     tracing::warn!(sandbox = id, %error, "failed to set sandbox routes");
                 }
             }
+
             let routed = &mut state.sandbox_mut(&id)?.routed_subnets;
             routed.insert(network.to_owned(), subnets.clone());
         }
@@ -281,26 +311,20 @@ impl NodeNet {
         let Some(sandbox) = state.sandboxes.remove(id) else { return };
         let record = sandbox.record;
         self.inner.resolver_sockets.lock().remove(id);
-        let deleted = Self::delete_lan_links((&*state, &record), sandbox.ns.as_ref(), None).await;
+
+        let deleted = Self::delete_lan_links(state, &record, sandbox.ns.as_ref(), None).await;
         if let Err(error) = deleted {
             // The links disappear together with the namespace.
             tracing::warn!(sandbox = id, %error, "failed to delete LAN links of sandbox");
         }
-        if !record.ports.is_empty() {
-            let mut changes = Changes::default();
-            let mut result = self.set_host_rules(state, &mut changes).await;
-            let networks: BTreeSet<_> = record.ports.iter().map(|p| &p.network_id).collect();
-            for network in networks {
-                result = result.and(state.set_network_rules(network, &mut changes).await);
-            }
-            if let Err(error) = result {
-                // The next apply recomputes all rules.
-                tracing::warn!(
-                    sandbox = id, %error,
-                    "failed to remove rules of deleted sandbox"
-                );
-            }
+
+        if !record.ports.is_empty()
+            && let Err(error) = self.remove_port_rules(state, &record).await
+        {
+            // The next apply recomputes all rules.
+            tracing::warn!(sandbox = id, %error, "failed to remove rules of deleted sandbox");
         }
+
         let (done_tx, done_rx) = watch::channel(());
         state.deleting.insert(id.to_owned(), done_rx);
         let mut attachments = Vec::new();
@@ -309,10 +333,14 @@ impl NodeNet {
                 if let Ok(address) = require_ipv4("address", attachment.address) {
                     network.record_detached(address);
                 }
-                let (links, flows) = (network.links.clone(), network.conntrack.clone());
-                attachments.push((links, flows, attachment.clone()));
+                attachments.push((
+                    network.links.clone(),
+                    network.conntrack.clone(),
+                    attachment.clone(),
+                ));
             }
         }
+
         let node = self.clone();
         self.inner.deletion_tasks.spawn(async move {
             if let Err(error) = node.delete_sandbox_resources(&record.id, attachments).await {
@@ -324,6 +352,20 @@ impl NodeNet {
         });
     }
 
+    /// Updates the rules after a sandbox with host ports was removed from the state. Attempts every
+    /// update, and returns the first error.
+    async fn remove_port_rules(&self, state: &mut State, record: &SandboxRecord) -> Result<()> {
+        let mut changes = Changes::default();
+        let mut result = self.set_host_rules(state, &mut changes).await;
+
+        let networks: BTreeSet<_> = record.ports.iter().map(|port| &port.network_id).collect();
+        for network in networks {
+            let updated = state.set_network_rules(network, &mut changes).await;
+            result = result.and(updated);
+        }
+        result
+    }
+
     /// Deletes a container's links and conntrack entries in each network, then its namespace.
     async fn delete_sandbox_resources(
         &self,
@@ -331,15 +373,20 @@ impl NodeNet {
         attachments: Vec<(Links, ConntrackTable, Attachment)>,
     ) -> Result<()> {
         for (links, flows, attachment) in attachments {
-            let (network, address) = (&attachment.network_id, attachment.address);
+            let network = &attachment.network_id;
+            let address = attachment.address;
+
+            // If a new sandbox has the address already, the flows may be its own.
             let is_reused = self.inner.state.lock().await.address_owner(network, address).is_some();
             if !is_reused {
                 let address = require_ipv4("address", address)?;
                 flows.delete(move |flow| flow.involves(address)).await?;
             }
+
             let _slot = self.inner.deletion_slots.acquire().await;
             links.delete(&naming::veth(network, id)).await?;
         }
+
         let pin = self.inner.records.sandbox_pin(id);
         spawn_blocking(move || netns::delete(&pin)).await??;
         self.inner.records.delete_sandbox(id).await
@@ -378,16 +425,20 @@ impl State {
         attachment: Attachment,
         reserved: &[String],
     ) -> Result<()> {
-        let (id, network) = (&sandbox.record.id, attachment.network_id.clone());
+        let id = &sandbox.record.id;
+        let network = attachment.network_id.clone();
         self.check_attachment(id, &attachment)?;
+
         if sandbox.record.is_attached_to(&network) {
             return Err(NetError::Invalid(format!(
                 "sandbox {id} is already attached to network {network}"
             )));
         }
+
         if attachment.lan.is_some() {
             return sandbox.record.attach(attachment, reserved);
         }
+
         let subnets = self.network(&network)?.record.subnets().collect();
         sandbox.record.attach(attachment, reserved)?;
         sandbox.routed_subnets.insert(network, subnets);
@@ -399,13 +450,16 @@ impl State {
         if attachment.lan.is_some() {
             return Ok(());
         }
+
         let network = &self.network(&attachment.network_id)?.record;
         if !network.subnets().any(|subnet| subnet.contains(&address)) {
-            let (name, subnet) = (&network.name, network.subnet);
+            let name = &network.name;
+            let subnet = network.subnet;
             return Err(NetError::Invalid(format!(
                 "address {address} of sandbox {id} is not in subnet {subnet} of network {name}"
             )));
         }
+
         if let Some(owner) = self.address_owner(&network.id, attachment.address) {
             return Err(NetError::Invalid(format!(
                 "address {address} of sandbox {id} is already used by sandbox {owner}"
@@ -416,11 +470,13 @@ impl State {
 
     /// Returns the ID of the sandbox that uses `address` in `network`.
     fn address_owner(&self, network: &str, address: IpAddr) -> Option<&str> {
-        let has_address = |sandbox: &&SandboxState| {
-            let mut attachments = sandbox.record.attachments();
-            attachments.any(|a| a.network_id == network && a.address == address)
-        };
-        self.sandboxes.values().find(has_address).map(|sandbox| sandbox.record.id.as_str())
+        let owner = self.sandboxes.values().find(|sandbox| {
+            sandbox
+                .record
+                .attachments()
+                .any(|attachment| attachment.network_id == network && attachment.address == address)
+        })?;
+        Some(&owner.record.id)
     }
 
     /// Returns the attachment that carries the default route and host ports. The ingress network takes precedence,
@@ -429,16 +485,29 @@ impl State {
         &self,
         sandbox: &'a SandboxRecord,
     ) -> Option<&'a Attachment> {
-        let network_record = |a: &&Attachment| self.networks.get(&a.network_id).map(|n| &n.record);
-        let ingress = sandbox.attachments().find(|a| network_record(a).is_some_and(|n| n.ingress));
-        let external = sandbox.attachments().filter(|a| self.is_external(a));
-        ingress.or_else(|| external.min_by_key(|a| Reverse(a.interface.gateway_priority)))
+        if let Some(ingress) = sandbox.attachments().find(|attachment| self.is_ingress(attachment))
+        {
+            return Some(ingress);
+        }
+
+        // Unlike `max_by_key`, `min_by_key` returns the first of equal elements.
+        sandbox
+            .attachments()
+            .filter(|attachment| self.is_external(attachment))
+            .min_by_key(|attachment| Reverse(attachment.interface.gateway_priority))
+    }
+
+    fn is_ingress(&self, attachment: &Attachment) -> bool {
+        self.networks.get(&attachment.network_id).is_some_and(|network| network.record.ingress)
     }
 
     fn is_external(&self, attachment: &Attachment) -> bool {
         match &attachment.lan {
             Some(lan) => lan.is_external(),
-            None => self.networks.get(&attachment.network_id).is_some_and(|n| !n.record.internal),
+            None => self
+                .networks
+                .get(&attachment.network_id)
+                .is_some_and(|network| !network.record.internal),
         }
     }
 
@@ -449,16 +518,16 @@ impl State {
         if !self.networks.values().any(|network| network.record.internal) {
             return internal;
         }
+
         for sandbox in self.sandboxes.values() {
-            let network_matches = |a: &Attachment, predicate: fn(&NetworkRecord) -> bool| {
-                self.networks.get(&a.network_id).is_some_and(|n| predicate(&n.record))
-            };
-            let attachments = sandbox.record.attachments();
             let (ingress, others): (Vec<_>, Vec<_>) =
-                attachments.partition(|a| network_matches(a, |n| n.ingress));
-            if !others.is_empty() && !others.iter().any(|a| self.is_external(a)) {
-                internal
-                    .extend(ingress.iter().filter_map(|a| require_ipv4("address", a.address).ok()));
+                sandbox.record.attachments().partition(|attachment| self.is_ingress(attachment));
+            if others.is_empty() || others.iter().any(|attachment| self.is_external(attachment)) {
+                continue;
+            }
+
+            for attachment in ingress {
+                internal.extend(require_ipv4("address", attachment.address).ok());
             }
         }
         internal
@@ -466,14 +535,14 @@ impl State {
 
     /// Returns the veth links of a sandbox.
     pub(super) fn veths(&self, id: &str) -> Result<Vec<VethLink<'_>>> {
-        let unknown = || NetError::UnknownSandbox(id.to_owned());
-        let record = &self.sandboxes.get(id).ok_or_else(unknown)?.record;
+        let Some(SandboxState { record, .. }) = self.sandboxes.get(id) else {
+            return Err(NetError::UnknownSandbox(id.to_owned()));
+        };
         let default = self.default_attachment(record);
+
         let mut veths = Vec::new();
         for (position, attachment) in record.links.iter().enumerate() {
-            let Some(attachment) = attachment.as_ref().filter(|a| a.lan.is_none()) else {
-                continue;
-            };
+            let Some(attachment @ Attachment { lan: None, .. }) = attachment else { continue };
             veths.push(VethLink {
                 network: &self.network(&attachment.network_id)?.record,
                 sandbox_id: &record.id,

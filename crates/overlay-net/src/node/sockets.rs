@@ -33,6 +33,7 @@ impl NodeNet {
         if let Some(sockets) = unclaimed {
             return Ok(sockets);
         }
+
         let result = self.run_in_sandbox(id, || retry_while_in_use(bind_resolver_sockets)).await?;
         result.context(|| format!("bind DNS sockets in sandbox {id}"))
     }
@@ -42,13 +43,10 @@ impl NodeNet {
     /// port. Connections from containers on other networks still reach the application directly.
     pub async fn open_proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
         let result = self.run_in_sandbox(id, move || {
-            let sockets = PROXY_PORTS.rev().map(|port| TcpListener::bind((*target.ip(), port)));
-            let is_in_use = |e: &io::Error| e.kind() == io::ErrorKind::AddrInUse;
-            let listener =
-                sockets.into_iter().find(|socket| !socket.as_ref().is_err_and(is_in_use));
-            let listener = listener.unwrap_or_else(|| Err(io::ErrorKind::AddrInUse.into()))?;
-            rules::sandbox::redirect_rules(target, listener.local_addr()?.port())
-                .commit_in_current_ns()?;
+            let listener = bind_proxy_listener(*target.ip())?;
+            let port = listener.local_addr()?.port();
+            rules::sandbox::redirect_rules(target, port).commit_in_current_ns()?;
+
             let namespace = File::open("/proc/thread-self/ns/net")?;
             io::Result::Ok([listener.into(), namespace.into()])
         });
@@ -61,8 +59,10 @@ impl NodeNet {
         id: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {
-        let ns = self.inner.state.lock().await.sandboxes.get(id).and_then(|s| s.ns.clone());
-        ns.ok_or_else(|| NetError::UnknownSandbox(id.to_owned()))?.run(work).await
+        let ns =
+            self.inner.state.lock().await.sandboxes.get(id).and_then(|sandbox| sandbox.ns.clone());
+        let Some(ns) = ns else { return Err(NetError::UnknownSandbox(id.to_owned())) };
+        ns.run(work).await
     }
 }
 
@@ -76,9 +76,21 @@ pub(super) fn configure_namespace() -> Result<ResolverSockets> {
     bind_resolver_sockets().context(|| "bind DNS sockets".to_owned())
 }
 
+/// Listens on the highest free port of the proxy range.
+fn bind_proxy_listener(address: Ipv4Addr) -> io::Result<TcpListener> {
+    for port in PROXY_PORTS.rev() {
+        match TcpListener::bind((address, port)) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            result => return result,
+        }
+    }
+    Err(io::ErrorKind::AddrInUse.into())
+}
+
 fn bind_resolver_sockets() -> io::Result<ResolverSockets> {
     let address = (RESOLVER.address, RESOLVER.listen_port);
-    let (udp, tcp) = (UdpSocket::bind(address)?, TcpListener::bind(address)?);
+    let udp = UdpSocket::bind(address)?;
+    let tcp = TcpListener::bind(address)?;
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     Ok((udp, tcp))

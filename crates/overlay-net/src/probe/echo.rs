@@ -30,7 +30,9 @@ impl EchoServer {
         };
         let socket = ns.run(bind).await?.and_then(UdpSocket::from_std);
         let socket = socket.context(|| format!("bind probe echo socket on {address}"))?;
-        let (peers, cancel) = (Arc::<Mutex<BTreeSet<_>>>::default(), CancellationToken::new());
+
+        let peers = Arc::<Mutex<BTreeSet<_>>>::default();
+        let cancel = CancellationToken::new();
         let work = cancel.clone().run_until_cancelled_owned(serve(socket, peers.clone()));
         tokio::spawn(work);
         Ok(Self { address, peers, _cancel_guard: cancel.drop_guard() })

@@ -11,21 +11,29 @@ const UDP: u8 = 17;
 
 /// Returns a VXLAN payload (RFC 7348) that contains a UDP datagram from one node address to another.
 pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
+    // VXLAN header: the flag for a valid VNI, and the VNI.
     let mut frame = vec![0x08, 0, 0, 0];
     frame.extend((vni << 8).to_be_bytes());
+
+    // Ethernet header with the EtherType of IPv4.
     frame.extend(naming::node_mac(*to.ip()));
     frame.extend(naming::node_mac(*from.ip()));
     frame.extend([0x08, 0x00]);
+
+    // IPv4 header (RFC 791): version 4, five words long.
     let udp_len = (8 + payload.len()) as u16;
     let mut header = [0; 20];
     header[0] = 0x45;
     header[2..4].copy_from_slice(&(udp_len + 20).to_be_bytes());
-    (header[8], header[9]) = (TTL, UDP);
+    header[8] = TTL;
+    header[9] = UDP;
     header[12..16].copy_from_slice(&from.ip().octets());
     header[16..20].copy_from_slice(&to.ip().octets());
     let checksum = checksum(&header);
     header[10..12].copy_from_slice(&checksum);
     frame.extend(header);
+
+    // UDP header (RFC 768).
     frame.extend(from.port().to_be_bytes());
     frame.extend(to.port().to_be_bytes());
     frame.extend(udp_len.to_be_bytes());

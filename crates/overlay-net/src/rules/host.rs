@@ -66,55 +66,81 @@ impl HostRules {
             batch.delete_table();
             return batch;
         }
+
         batch.reset_table();
         batch.add_timeout(MAX_IDLE_POLICY, MAX_IDLE_SECS);
-        batch.add_set(PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
-        batch.add_set(ADDRESS_PORTS_MAP, ADDRESS_PROTOCOL_PORT, Some(ADDRESS_PORT));
-        let (specific, wildcard): (Vec<_>, Vec<_>) =
-            self.ports.iter().partition(|(key, _)| key.0.is_some());
-        batch.add_elements(PORTS_MAP, &wildcard.into_iter().map(port_element).collect::<Vec<_>>());
-        batch.add_elements(
-            ADDRESS_PORTS_MAP,
-            &specific.into_iter().map(port_element).collect::<Vec<_>>(),
-        );
-        batch.add_set(GATEWAYS_SET, IPV4_ADDR, None);
-        let gateways = self.gateways.keys().map(|ip| (ip.octets().to_vec(), ElementData::None));
-        batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
-        for (chain, hook) in [("prerouting", PREROUTING), ("output", OUTPUT)] {
-            batch.add_chain(chain, Some(hook));
-            if chain == "prerouting" {
-                // A neighbor can send packets to 127.0.0.1. The kernel drops them only if they are not translated.
-                batch.add_rule(chain, &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
-            }
-            let to_host = || Rule::new().daddr_is_local();
-            let dnat_published = |rule: Rule, map| {
-                rule.load_from_map(map).ct_timeout(MAX_IDLE_POLICY).dnat_to_loaded(true)
-            };
-            let key = to_host().load_daddr_protocol_dport();
-            batch.add_rule(chain, &dnat_published(key, ADDRESS_PORTS_MAP));
-            // Do not intercept traffic to a host resolver such as 127.0.0.53.
-            let to_loopback = Rule::new().daddr_in_subnet(uplink::LOOPBACK);
-            batch.add_rule(chain, &to_loopback.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
-            batch.add_rule(chain, &dnat_published(to_host().load_protocol_dport(), PORTS_MAP));
-            // As in Docker, a gateway address stands for the host, although no host interface has it.
-            let local_source = || match chain {
-                "prerouting" => Rule::new().iifname_prefix(UPLINK_PREFIX),
-                _ => Rule::new(),
-            };
-            let to_gateway = || local_source().load_daddr().in_set(GATEWAYS_SET);
-            let key = to_gateway().load_daddr_protocol_dport();
-            batch.add_rule(chain, &dnat_published(key, ADDRESS_PORTS_MAP));
-            batch.add_rule(chain, &dnat_published(to_gateway().load_protocol_dport(), PORTS_MAP));
-            for (gateway, host) in &self.gateways {
-                let rule = local_source().daddr_in_subnet((*gateway).into());
-                batch.add_rule(chain, &rule.dnat_to(*host, None));
-            }
-        }
+        self.add_sets(&mut batch);
+
+        batch.add_chain("prerouting", Some(PREROUTING));
+        // A neighbor can send packets to 127.0.0.1. The kernel drops them only if they are not
+        // translated.
+        batch.add_rule("prerouting", &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
+        self.add_dnat_rules(&mut batch, "prerouting", Rule::new().iifname_prefix(UPLINK_PREFIX));
+
+        batch.add_chain("output", Some(OUTPUT));
+        self.add_dnat_rules(&mut batch, "output", Rule::new());
+
         guard::add_filter_chains(&mut batch, self.data_path.as_ref());
         add_mss_clamp_chain(&mut batch);
         add_masquerade_rules(&mut batch, &self.source_addresses);
         batch
     }
+
+    /// Adds the maps of published ports and the set of gateways.
+    fn add_sets(&self, batch: &mut Batch) {
+        let mut wildcard = Vec::new();
+        let mut specific = Vec::new();
+        for (&key, &target) in &self.ports {
+            match key {
+                (None, ..) => wildcard.push(port_element(key, target)),
+                (Some(_), ..) => specific.push(port_element(key, target)),
+            }
+        }
+        batch.add_set(PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
+        batch.add_set(ADDRESS_PORTS_MAP, ADDRESS_PROTOCOL_PORT, Some(ADDRESS_PORT));
+        batch.add_elements(PORTS_MAP, &wildcard);
+        batch.add_elements(ADDRESS_PORTS_MAP, &specific);
+
+        batch.add_set(GATEWAYS_SET, IPV4_ADDR, None);
+        let gateways = self.gateways.keys().map(|ip| (ip.octets().to_vec(), ElementData::None));
+        batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
+    }
+
+    /// Adds the rules that forward published ports and gateway addresses. `from_local` matches the
+    /// packets in `chain` that come from this host or its containers.
+    fn add_dnat_rules(&self, batch: &mut Batch, chain: &str, from_local: Rule) {
+        let to_host = Rule::new().daddr_is_local();
+        batch.add_rule(chain, &dnat_by_address_and_port(to_host.clone()));
+        // Do not intercept traffic to a host resolver such as 127.0.0.53.
+        let to_loopback = Rule::new().daddr_in_subnet(uplink::LOOPBACK);
+        batch.add_rule(chain, &to_loopback.daddr_is_not(Ipv4Addr::LOCALHOST).accept());
+        batch.add_rule(chain, &dnat_by_port(to_host));
+
+        // As in Docker, a gateway address stands for the host, although no host interface has it.
+        let to_gateway = from_local.clone().load_daddr().in_set(GATEWAYS_SET);
+        batch.add_rule(chain, &dnat_by_address_and_port(to_gateway.clone()));
+        batch.add_rule(chain, &dnat_by_port(to_gateway));
+        for (gateway, host) in &self.gateways {
+            let rule = from_local.clone().daddr_in_subnet((*gateway).into());
+            batch.add_rule(chain, &rule.dnat_to(*host, None));
+        }
+    }
+}
+
+/// Extends `rule` to forward the ports that are published on a specific host address.
+fn dnat_by_address_and_port(rule: Rule) -> Rule {
+    rule.load_daddr_protocol_dport()
+        .load_from_map(ADDRESS_PORTS_MAP)
+        .ct_timeout(MAX_IDLE_POLICY)
+        .dnat_to_loaded(true)
+}
+
+/// Extends `rule` to forward the ports that are published on all host addresses.
+fn dnat_by_port(rule: Rule) -> Rule {
+    rule.load_protocol_dport()
+        .load_from_map(PORTS_MAP)
+        .ct_timeout(MAX_IDLE_POLICY)
+        .dnat_to_loaded(true)
 }
 
 /// Clamps the TCP MSS to the route of each connection, which may be narrower than the default route. Path MTU discovery
@@ -127,12 +153,15 @@ fn add_mss_clamp_chain(batch: &mut Batch) {
 
 fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr, Ipv4Addr>) {
     batch.add_chain("postrouting", Some(POSTROUTING));
+
     // Host connections to a loopback address that were redirected to a container.
     let loopback = Rule::new().saddr_in_subnet(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("postrouting", &loopback.masquerade());
+
     // Container connections to a published port. The reply must return through the host.
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("postrouting", &between_uplinks.masquerade());
+
     for (uplink, source) in source_addresses {
         let egress = Rule::new().saddr_in_subnet((*uplink).into());
         batch
@@ -143,12 +172,14 @@ fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr,
     batch.add_rule("postrouting", &egress.masquerade());
 }
 
-fn port_element((key, to): (&PortKey, &(Ipv4Addr, u16))) -> Element {
-    let (address, protocol, port) = *key;
+fn port_element(key: PortKey, target: (Ipv4Addr, u16)) -> Element {
+    let (address, protocol, port) = key;
+    let (target_address, target_port) = target;
+
     let mut bytes = Vec::with_capacity(12);
     if let Some(address) = address {
         bytes.extend(address.octets());
     }
     bytes.extend(protocol_port(protocol, port));
-    (bytes, ElementData::Value(address_port(to.0, to.1)))
+    (bytes, ElementData::Value(address_port(target_address, target_port)))
 }

@@ -96,6 +96,7 @@ impl NetworkRules {
     pub fn replacement_batch(&self) -> Batch {
         let mut batch = Batch::new();
         batch.reset_table();
+
         batch.add_set(VIPS_MAP, IPV4_ADDR, Some(VERDICT));
         batch.add_set(INGRESS_MAP, PROTOCOL_PORT, Some(VERDICT));
         batch.add_set(HOST_PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
@@ -103,10 +104,13 @@ impl NetworkRules {
         if self.base.ingress_link.is_some() {
             ingress::add_sets(&mut batch);
         }
+
         self.base.add_chains(&mut batch);
         ipv6::add_base_table(&mut batch, self);
-        let base = self.base.clone();
-        self.add_diff(&Self { base, ..Self::default() }, &mut batch);
+
+        // The table now has no services, host ports or peers, so add them as a difference.
+        let empty = Self { base: self.base.clone(), ..Self::default() };
+        self.add_diff(&empty, &mut batch);
         batch
     }
 
@@ -115,6 +119,7 @@ impl NetworkRules {
         if self.base != old.base {
             return self.replacement_batch();
         }
+
         let mut batch = Batch::new();
         self.add_diff(old, &mut batch);
         batch
@@ -134,11 +139,10 @@ impl NetworkRules {
 
 impl Default for BaseConfig {
     fn default() -> Self {
-        let unspecified = Ipv4Addr::UNSPECIFIED;
         Self {
             subnets: vec![],
             ipv6: None,
-            node_address: unspecified,
+            node_address: Ipv4Addr::UNSPECIFIED,
             uplink: None,
             is_routed: false,
             ingress_link: None,
@@ -154,36 +158,52 @@ impl BaseConfig {
         if let Some(range) = self.isolated_range {
             add_isolation_chain(batch, range);
         }
+
         batch.add_chain("prerouting", Some(PREROUTING));
         batch.add_chain("postrouting", Some(POSTROUTING));
-        let from_host = || Rule::new().iifname(UPLINK_PEER);
+        self.add_dnat_rules(batch);
+        self.add_snat_rules(batch);
+    }
+
+    /// Translates published ports, the gateway address and virtual IPs to their destinations.
+    fn add_dnat_rules(&self, batch: &mut Batch) {
         if let Some(uplink) = self.uplink {
             // Host traffic addressed directly to a container is not translated, regardless of the port.
-            let published = || from_host().daddr_in_subnet(uplink.into()).load_protocol_dport();
-            batch.add_rule("prerouting", &published().vmap(INGRESS_MAP));
-            batch.add_rule("prerouting", &published().dnat_to_map(HOST_PORTS_MAP));
+            let published = Rule::new()
+                .iifname(UPLINK_PEER)
+                .daddr_in_subnet(uplink.into())
+                .load_protocol_dport();
+            batch.add_rule("prerouting", &published.clone().vmap(INGRESS_MAP));
+            batch.add_rule("prerouting", &published.dnat_to_map(HOST_PORTS_MAP));
         }
+
         if let Some((gateway, host)) = self.gateway_dnat {
-            batch.add_rule(
-                "prerouting",
-                &Rule::new().daddr_in_subnet(gateway.into()).dnat_to(host, None),
-            );
+            let to_gateway = Rule::new().daddr_in_subnet(gateway.into());
+            batch.add_rule("prerouting", &to_gateway.dnat_to(host, None));
         }
+
         batch.add_rule("prerouting", &Rule::new().load_daddr().vmap(VIPS_MAP));
-        if let Some(uplink) = self.uplink.filter(|_| !self.is_routed) {
+    }
+
+    /// Makes replies return through this namespace, and adds the chains of the ingress network.
+    fn add_snat_rules(&self, batch: &mut Batch) {
+        if let Some(uplink) = self.uplink
+            && !self.is_routed
+        {
             batch.add_rule("postrouting", &Rule::new().oifname(UPLINK_PEER).snat_to(uplink));
         }
-        match &self.ingress_link {
-            Some(trunk) => ingress::add_rules(batch, trunk, self.node_address),
-            // If the client address overlaps the subnet, the container's reply would not return through this node without SNAT.
-            None if self.uplink.is_some() => {
-                for subnet in &self.subnets {
-                    let client = from_host().saddr_in_subnet(*subnet);
-                    batch.add_rule("postrouting", &client.snat_to(self.node_address));
-                }
+
+        if let Some(trunk) = &self.ingress_link {
+            ingress::add_rules(batch, trunk, self.node_address);
+        } else if self.uplink.is_some() {
+            // If the client address overlaps the subnet, the container's reply would not return
+            // through this node without SNAT.
+            for subnet in &self.subnets {
+                let client = Rule::new().iifname(UPLINK_PEER).saddr_in_subnet(*subnet);
+                batch.add_rule("postrouting", &client.snat_to(self.node_address));
             }
-            None => {}
         }
+
         // A container that reaches itself through a virtual IP must not observe its own address as the source.
         let hairpin = Rule::new().ct_status_dnat().load_saddr_daddr().in_set(HAIRPIN_SET);
         batch.add_rule("postrouting", &hairpin.snat_to(self.node_address));
@@ -221,21 +241,27 @@ impl Backends {
             batch.add_rule(chain, &Rule::new().reject());
             return;
         }
+
         // A non-SYN packet only reaches this NAT chain if its conntrack entry has expired. Reset that connection.
         batch.add_rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
         if let Some(idle) = self.balance.idle_timeout_secs {
             batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
         }
+
         if let [backend] = self.addresses.as_slice() {
-            return batch.add_rule(chain, &Rule::new().dnat_to(*backend, self.port));
+            batch.add_rule(chain, &Rule::new().dnat_to(*backend, self.port));
+            return;
         }
-        let (map, count) = (batch.add_indexed_map(&self.addresses), self.addresses.len());
+
+        let map = batch.add_indexed_map(&self.addresses);
+        let count = self.addresses.len();
         let selected = match self.balance.policy {
             BalancePolicy::RoundRobin => Rule::new().select_round_robin(count),
             BalancePolicy::Random => Rule::new().select_random(count),
             BalancePolicy::SourceHash => Rule::new().select_by_saddr(count),
         };
         batch.add_rule(chain, &selected.dnat_to_indexed(map, self.port));
+
         // The map can appear empty while these rules are being replaced. Drop instead of rejecting, so that the client
         // retransmits.
         batch.add_rule(chain, &Rule::new().drop());
@@ -257,16 +283,21 @@ fn add_mss_clamp_chain(batch: &mut Batch) {
 /// prevents source address spoofing.
 fn add_isolation_chain(batch: &mut Batch, range: Ipv4Net) {
     batch.add_chain("isolate", Some(FORWARD));
-    let between_containers = || Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
-    batch.add_rule("isolate", &between_containers().saddr_in_subnet(range).reject());
-    batch.add_rule("isolate", &between_containers().daddr_in_subnet(range).reject());
+    let between_containers = Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
+    batch.add_rule("isolate", &between_containers.clone().saddr_in_subnet(range).reject());
+    batch.add_rule("isolate", &between_containers.daddr_in_subnet(range).reject());
 }
 
 type Services = BTreeMap<Frontend, Backends>;
 
+/// Adds the service changes in `delta`. Map elements refer to chains, and chains refer to timeout
+/// objects, so each object is created before its users and deleted after them.
 fn update_services(batch: &mut Batch, delta: &ServiceDelta<'_>) {
-    let (removed, added) = (delta.removed_frontends(), delta.added_frontends());
-    delta.timeouts.added.iter().for_each(|idle| batch.add_timeout(&timeout_name(*idle), *idle));
+    for &idle in &delta.timeouts.added {
+        batch.add_timeout(&timeout_name(idle), idle);
+    }
+
+    let removed = delta.removed_frontends();
     for map in [VIPS_MAP, INGRESS_MAP] {
         batch.delete_elements(map, &elements(&removed, map));
     }
@@ -274,6 +305,7 @@ fn update_services(batch: &mut Batch, delta: &ServiceDelta<'_>) {
         batch.flush_chain(&frontend.chain_name());
         batch.delete_chain(&frontend.chain_name());
     }
+
     for (frontend, previous, current) in &delta.services {
         let Some(backends) = current else { continue };
         let chain = frontend.chain_name();
@@ -283,15 +315,24 @@ fn update_services(batch: &mut Batch, delta: &ServiceDelta<'_>) {
         }
         backends.add_rules(batch, &chain);
     }
+
+    let added = delta.added_frontends();
     for map in [VIPS_MAP, INGRESS_MAP] {
         batch.add_elements(map, &elements(&added, map));
     }
-    delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
+
+    for &idle in &delta.timeouts.removed {
+        batch.delete_timeout(&timeout_name(idle));
+    }
 }
 
+/// Returns the elements of those `frontends` that belong in `map`.
 fn elements(frontends: &[Frontend], map: &str) -> Vec<Element> {
-    let matching = frontends.iter().filter(|frontend| frontend.map_name() == map);
-    matching.map(|frontend| frontend.map_element()).collect()
+    frontends
+        .iter()
+        .filter(|frontend| frontend.map_name() == map)
+        .map(|frontend| frontend.map_element())
+        .collect()
 }
 
 fn update_host_ports(
@@ -299,23 +340,35 @@ fn update_host_ports(
     old: &BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
     new: &BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
 ) {
-    let element = |key: &(Protocol, u16), to: &(Ipv4Addr, u16)| -> Element {
-        (protocol_port(key.0, key.1).to_vec(), ElementData::Value(address_port(to.0, to.1)))
-    };
-    let changed = || differences(old, new);
-    let removed: Vec<_> =
-        changed().filter_map(|(key, previous, _)| Some(element(key, previous?))).collect();
-    let added: Vec<_> =
-        changed().filter_map(|(key, _, current)| Some(element(key, current?))).collect();
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
+    for (port, previous, current) in differences(old, new) {
+        if let Some(target) = previous {
+            removed.push(host_port_element(*port, *target));
+        }
+        if let Some(target) = current {
+            added.push(host_port_element(*port, *target));
+        }
+    }
+
     batch.delete_elements(HOST_PORTS_MAP, &removed);
     batch.add_elements(HOST_PORTS_MAP, &added);
 }
 
+fn host_port_element(
+    (protocol, published): (Protocol, u16),
+    (address, target): (Ipv4Addr, u16),
+) -> Element {
+    let key = protocol_port(protocol, published).to_vec();
+    (key, ElementData::Value(address_port(address, target)))
+}
+
 fn update_hairpin(batch: &mut Batch, backends: &SetDelta<Ipv4Addr>) {
-    let pair = |address: &Ipv4Addr| -> Element {
-        let octets = address.octets();
-        ([octets, octets].concat(), ElementData::None)
-    };
-    batch.delete_elements(HAIRPIN_SET, &backends.removed.iter().map(pair).collect::<Vec<_>>());
-    batch.add_elements(HAIRPIN_SET, &backends.added.iter().map(pair).collect::<Vec<_>>());
+    batch.delete_elements(HAIRPIN_SET, &hairpin_elements(&backends.removed));
+    batch.add_elements(HAIRPIN_SET, &hairpin_elements(&backends.added));
+}
+
+/// Returns the elements that match packets from each backend to itself.
+fn hairpin_elements(backends: &[Ipv4Addr]) -> Vec<Element> {
+    backends.iter().map(|backend| (backend.octets().repeat(2), ElementData::None)).collect()
 }

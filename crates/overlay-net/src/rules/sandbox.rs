@@ -39,24 +39,27 @@ pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Reso
         batch.add_chain(chain, Some(hook));
         batch.flush_chain(chain);
     }
+
     // Payload rewriting would avoid conntrack, but is not permitted in a user namespace.
-    for matcher in
-        [Rule::new().udp_to(address, query_port), Rule::new().tcp_to(address, query_port)]
-    {
-        batch.add_rule(RESOLVER_NAT_CHAIN, &matcher.dnat_to(address, Some(listen_port)));
-    }
-    let query = || Rule::new().udp_to(address, listen_port);
-    batch.add_rule(RESOLVER_CHAIN, &query().has_socket().accept());
-    batch.add_rule(RESOLVER_CHAIN, &query().drop());
+    let udp_query = Rule::new().udp_to(address, query_port);
+    let tcp_query = Rule::new().tcp_to(address, query_port);
+    batch.add_rule(RESOLVER_NAT_CHAIN, &udp_query.dnat_to(address, Some(listen_port)));
+    batch.add_rule(RESOLVER_NAT_CHAIN, &tcp_query.dnat_to(address, Some(listen_port)));
+
+    let redirected = Rule::new().udp_to(address, listen_port);
+    batch.add_rule(RESOLVER_CHAIN, &redirected.clone().has_socket().accept());
+    batch.add_rule(RESOLVER_CHAIN, &redirected.drop());
     batch
 }
 
 /// Returns the rules that redirect external connections for `target` to `proxy_port` on the same address.
 pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
-    let (mut batch, chain) = (Batch::new(), format!("port-{}", target.port()));
+    let chain = format!("port-{}", target.port());
+    let mut batch = Batch::new();
     batch.new_table();
     batch.add_chain(&chain, Some(PREROUTING));
     batch.flush_chain(&chain);
+
     let client = Rule::new().iifname_prefix(ETH_PREFIX).tcp_to(*target.ip(), target.port());
     batch.add_rule(&chain, &client.dnat_to(*target.ip(), Some(proxy_port)));
     batch

@@ -9,7 +9,7 @@ use swarm_wireguard::protocol;
 
 use super::{LocalEndpoint, Mesh, MeshPeer, encrypted_port};
 use crate::naming;
-use crate::table::{NetworkTable, Peer};
+use crate::table::NetworkTable;
 
 /// Returns the mesh configuration at `now`, in seconds since the Unix epoch.
 pub(super) fn desired_mesh(
@@ -21,25 +21,31 @@ pub(super) fn desired_mesh(
     let port = encrypted_port(local.vxlan_port);
     // Computed once, because each public key takes a scalar multiplication.
     let local_keys: Vec<NodeKey> = keyring.keys.iter().map(KeyringEntry::node_key).collect();
-    let peer = |peer: &MeshPeer| protocol::Peer {
-        id: peer.id.clone(),
-        address: peer.underlay,
-        port,
-        key_pairs: key_pairs(&mesh.secrets, (keyring, &local_keys), peer, now),
-    };
+
+    let mut peers = Vec::with_capacity(mesh.peers.len());
+    for peer in &mesh.peers {
+        peers.push(protocol::Peer {
+            id: peer.id.clone(),
+            address: peer.underlay,
+            port,
+            key_pairs: key_pairs(&mesh.secrets, keyring, &local_keys, peer, now),
+        });
+    }
+
     protocol::Mesh {
         port,
         address: local.address,
         vxlan_port: local.vxlan_port,
         keys: keyring.keys.iter().map(|key| key.private.clone()).collect(),
-        peers: mesh.peers.iter().map(peer).collect(),
+        peers,
     }
 }
 
 /// Returns the key pairs for a peer, newest first. There are several until both nodes have received each other's newest key.
 fn key_pairs(
     secrets: &[Secret],
-    (keyring, local_keys): (&Keyring, &[NodeKey]),
+    keyring: &Keyring,
+    local_keys: &[NodeKey],
     peer: &MeshPeer,
     now: u64,
 ) -> Vec<protocol::KeyPair> {
@@ -53,39 +59,53 @@ fn key_pairs(
             pairs.push((epochs, pair));
         }
     }
+
+    // A pair is as new as the older of its two keys. The newer key breaks ties.
     pairs.sort_by_key(|(epochs, _)| Reverse(*epochs));
-    let newest = keyring.keys.first().map(|key| (key.epoch, key.epoch));
-    if keyring.is_distributed(now) && pairs.first().map(|(epochs, _)| *epochs) == newest {
+
+    // The older pairs are obsolete once the peer has a key of our newest epoch and our newest key
+    // has had time to reach the peer.
+    let best_epochs = pairs.first().map(|(epochs, _)| *epochs);
+    let newest_epochs = keyring.keys.first().map(|key| (key.epoch, key.epoch));
+    if keyring.is_distributed(now) && best_epochs == newest_epochs {
         pairs.truncate(1);
     }
+
     pairs.into_iter().map(|(_, pair)| pair).collect()
 }
 
 /// Converts a network table to its `swarmd-wireguard` representation.
 pub(super) fn desired_network(table: &NetworkTable) -> protocol::Network {
-    let dual_stack = |address| {
-        let ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
-        let static_ipv6 = table.static_ipv6.get(&address).copied().map(IpAddr::V6);
-        std::iter::once(IpAddr::V4(address)).chain(ipv6).chain(static_ipv6)
-    };
     // Container addresses, keyed by node address.
     let mut containers: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> = BTreeMap::new();
     for endpoint in &table.endpoints {
         containers.entry(endpoint.node_address).or_default().push(endpoint.address);
     }
-    let member = |peer: &Peer| {
-        let node_containers = containers.get(&peer.node_address).into_iter().flatten().copied();
-        let addresses = std::iter::once(peer.node_address).chain(node_containers);
-        protocol::Member {
+
+    let mut members = Vec::with_capacity(table.peers.len());
+    for peer in &table.peers {
+        let mut addresses: Vec<_> = dual_stack(table, peer.node_address).collect();
+        for &container in containers.get(&peer.node_address).into_iter().flatten() {
+            addresses.extend(dual_stack(table, container));
+        }
+        members.push(protocol::Member {
             node: peer.id.clone(),
             mac: naming::node_mac(peer.node_address),
-            addresses: addresses.flat_map(dual_stack).collect(),
-        }
-    };
+            addresses,
+        });
+    }
+
     protocol::Network {
         vni: table.vni,
-        gateways: dual_stack(table.gateway).collect(),
+        gateways: dual_stack(table, table.gateway).collect(),
         transit: table.ingress,
-        members: table.peers.iter().map(member).collect(),
+        members,
     }
+}
+
+/// Returns `address`, followed by the IPv6 addresses that its owner has in the network.
+fn dual_stack(table: &NetworkTable, address: Ipv4Addr) -> impl Iterator<Item = IpAddr> {
+    let derived_ipv6 = table.ipv6.map(|ipv6| IpAddr::V6(ipv6.derive_address(address)));
+    let static_ipv6 = table.static_ipv6.get(&address).copied().map(IpAddr::V6);
+    std::iter::once(IpAddr::V4(address)).chain(derived_ipv6).chain(static_ipv6)
 }

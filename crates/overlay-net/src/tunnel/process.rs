@@ -48,8 +48,8 @@ impl Process {
     }
 
     pub fn set_network(&mut self, table: protocol::Network, device: (u32, NetNs)) -> Result<()> {
-        let (vni, digest) = (table.vni, digest(&table));
-        self.networks.insert(vni, Some(Network { table, digest, device }));
+        let digest = digest(&table);
+        self.networks.insert(table.vni, Some(Network { table, digest, device }));
         self.reconcile().map(drop)
     }
 
@@ -61,12 +61,14 @@ impl Process {
     /// Reconciles the process and returns its status. If there are no networks, stops the process and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
         if self.networks.is_empty() {
-            return stop(&mut self.instance).map(|()| None);
+            stop(&mut self.instance)?;
+            return Ok(None);
         }
-        let was_open = self.instance.is_connected();
+
+        let was_connected = self.instance.is_connected();
         let result = match self.send_differences() {
             // The process has exited since the last request. Retrying starts a new one.
-            Err(_) if was_open && !self.instance.is_connected() => self.send_differences(),
+            Err(_) if was_connected && !self.instance.is_connected() => self.send_differences(),
             result => result,
         };
         result.map(Some)
@@ -75,11 +77,10 @@ impl Process {
     fn send_differences(&mut self) -> Result<Status> {
         let mut status = request(&mut self.instance, &Request::Status, None)?;
         if status.version != VERSION {
-            let all_applied = self.networks.values().all(Option::is_some);
-            if self.mesh.is_none() || (!all_applied && self.started_at.elapsed() < HANDOVER_TIMEOUT)
-            {
+            if !self.can_replace_process() {
                 return Ok(status);
             }
+
             tracing::info!(
                 old = status.version,
                 new = VERSION,
@@ -88,20 +89,23 @@ impl Process {
             stop(&mut self.instance)?;
             status = request(&mut self.instance, &Request::Status, None)?;
         }
+
         if let Some((digest, mesh)) = &self.mesh
             && status.mesh != *digest
         {
             status = request(&mut self.instance, &Request::Mesh(mesh.clone()), None)?;
         }
-        let current = status.networks.clone();
-        for (vni, network) in &self.networks {
+
+        let reported = status.networks.clone();
+        for (&vni, network) in &self.networks {
             let Some(network) = network else { continue };
-            let current = current.get(vni).cloned().unwrap_or_default();
+            let current = reported.get(&vni).cloned().unwrap_or_default();
             if current.digest != network.digest {
-                status =
-                    request(&mut self.instance, &Request::Network(network.table.clone()), None)?;
+                let update = Request::Network(network.table.clone());
+                status = request(&mut self.instance, &update, None)?;
             }
-            let (vni, (device, ns)) = (*vni, &network.device);
+
+            let (device, ns) = &network.device;
             if current.device != *device {
                 let name = naming::vxlan(vni);
                 let operation = format!("open link {name}");
@@ -111,10 +115,20 @@ impl Process {
                 status = request(&mut self.instance, &attach, Some(file.as_fd()))?;
             }
         }
-        for vni in current.keys().filter(|vni| !self.networks.contains_key(vni)) {
-            status = request(&mut self.instance, &Request::RemoveNetwork { vni: *vni }, None)?;
+
+        for &vni in reported.keys() {
+            if !self.networks.contains_key(&vni) {
+                status = request(&mut self.instance, &Request::RemoveNetwork { vni }, None)?;
+            }
         }
         Ok(status)
+    }
+
+    /// Returns whether a new process could take over. After a daemon upgrade, the old process keeps
+    /// forwarding until the peers and networks that its replacement needs are known.
+    fn can_replace_process(&self) -> bool {
+        let all_applied = self.networks.values().all(Option::is_some);
+        self.mesh.is_some() && (all_applied || self.started_at.elapsed() >= HANDOVER_TIMEOUT)
     }
 }
 
@@ -125,7 +139,8 @@ fn request(
     file: Option<BorrowedFd<'_>>,
 ) -> Result<Status> {
     let response = instance.client().and_then(|client| client.call(request, file.as_slice()));
-    Ok(response.context(|| "configure encrypted networks".to_owned())?.0)
+    let (status, _) = response.context(|| "configure encrypted networks".to_owned())?;
+    Ok(status)
 }
 
 fn stop(instance: &mut Instance<Request>) -> Result<()> {

@@ -50,7 +50,8 @@ fn ports(info: &[u8], invert_flags: usize) -> Option<Vec<Condition>> {
     let invert_flags = *info.get(invert_flags)?;
     let mut conditions = Vec::new();
     for (index, field) in [Field::Ports, Field::DestinationPort].into_iter().enumerate() {
-        let (first, last) = (read_u16(info, index * 4)?, read_u16(info, index * 4 + 2)?);
+        let first = read_u16(info, index * 4)?;
+        let last = read_u16(info, index * 4 + 2)?;
         if (first, last) != (0, u16::MAX) {
             conditions.push(Condition::InRanges {
                 operand: Operand { field, mask: None },
@@ -66,14 +67,20 @@ fn multiport(info: &[u8]) -> Option<Vec<Condition>> {
     if *info.first()? != MULTIPORT_DESTINATION {
         return None;
     }
+
+    // A port whose range flag is set forms a range with the port that follows it.
     let count = usize::from(*info.get(1)?).min(MULTIPORT_MAX_PORTS);
-    let port = |index: usize| read_u16(info, MULTIPORT_PORTS + index * 2);
-    let (mut ranges, mut index) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut index = 0;
     while index < count {
-        let last = index + usize::from(*info.get(MULTIPORT_RANGE_FLAGS + index)? != 0);
-        ranges.push(port_range(port(index)?, port(last)?));
-        index = last + 1;
+        let starts_range = *info.get(MULTIPORT_RANGE_FLAGS + index)? != 0;
+        let last_index = if starts_range { index + 1 } else { index };
+        let first = read_u16(info, MULTIPORT_PORTS + index * 2)?;
+        let last = read_u16(info, MULTIPORT_PORTS + last_index * 2)?;
+        ranges.push(port_range(first, last));
+        index = last_index + 1;
     }
+
     let operand = Operand { field: Field::DestinationPort, mask: None };
     let is_inverted = *info.get(MULTIPORT_INVERT)? != 0;
     Some(vec![Condition::InRanges { operand, ranges, is_inverted }])
@@ -83,6 +90,8 @@ fn conntrack(info: &[u8]) -> Option<Vec<Condition>> {
     if read_u16(info, CONNTRACK_MATCH_FLAGS)? & !XT_CONNTRACK_STATE_ALIAS != XT_CONNTRACK_STATE {
         return None;
     }
+
+    // "Any of these state bits is set" is expressed as "the masked state is not zero".
     let states = read_u16(info, CONNTRACK_STATE_MASK)?.to_ne_bytes();
     let matches_any = read_u16(info, CONNTRACK_INVERT_FLAGS)? & XT_CONNTRACK_STATE == 0;
     Some(vec![Condition::masked(Field::ExtensionState, &states, &[0; 2], matches_any)])

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::c_void;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
@@ -28,12 +29,12 @@ const GET_ENTRIES_LEN: usize = 40;
 const GET_ENTRIES_SIZE: usize = 32;
 /// Size of `struct ipt_entry` without its matches and its target.
 const ENTRY_LEN: usize = 112;
-/// Criteria in `struct ipt_ip`: the field, the offsets of its value and mask, its length and its inversion flag.
-const ENTRY_CRITERIA: [(Field, usize, usize, usize, u8); 4] = [
-    (Field::SourceAddress, 0, 8, 4, 0x08),
-    (Field::DestinationAddress, 4, 12, 4, 0x10),
-    (Field::InputName, 16, 48, 16, 0x01),
-    (Field::OutputName, 32, 64, 16, 0x02),
+/// The masked criteria in `struct ipt_ip`.
+const ENTRY_CRITERIA: [Criterion; 4] = [
+    Criterion { field: Field::SourceAddress, value: 0..4, mask: 8..12, invert_flag: 0x08 },
+    Criterion { field: Field::DestinationAddress, value: 4..8, mask: 12..16, invert_flag: 0x10 },
+    Criterion { field: Field::InputName, value: 16..32, mask: 48..64, invert_flag: 0x01 },
+    Criterion { field: Field::OutputName, value: 32..48, mask: 64..80, invert_flag: 0x02 },
 ];
 const ENTRY_PROTOCOL: usize = 80;
 const ENTRY_FLAGS: usize = 82;
@@ -44,7 +45,7 @@ const IPT_INV_PROTO: u8 = 0x40;
 const ENTRY_TARGET_OFFSET: usize = 88;
 const ENTRY_NEXT_OFFSET: usize = 90;
 /// Name field of `struct xt_entry_match` and `struct xt_entry_target`.
-const EXTENSION_NAME: std::ops::Range<usize> = 2..31;
+const EXTENSION_NAME: Range<usize> = 2..31;
 const EXTENSION_REVISION: usize = 31;
 /// Offset of the data that follows the header of a match or target.
 const EXTENSION_DATA: usize = 32;
@@ -58,6 +59,14 @@ const BUILT_IN_CHAINS: [(&str, libc::c_int); 3] = [
     ("OUTPUT", libc::NF_INET_LOCAL_OUT),
 ];
 
+/// The position of a field's value and mask in an entry.
+struct Criterion {
+    field: Field,
+    value: Range<usize>,
+    mask: Range<usize>,
+    invert_flag: u8,
+}
+
 /// Reads the table of the calling thread's namespace, if it exists.
 pub(crate) fn read_table() -> io::Result<Option<Table>> {
     // The file does not exist if the kernel has no legacy iptables support.
@@ -65,14 +74,17 @@ pub(crate) fn read_table() -> io::Result<Option<Table>> {
     if !io::read_to_string(names)?.lines().any(|name| name == TABLE) {
         return Ok(None);
     }
-    let (raw, cloexec) = (SockType::Raw, SockFlag::SOCK_CLOEXEC);
-    let socket = socket(AddressFamily::Inet, raw, cloexec, SockProtocol::Raw)?;
+
+    let socket =
+        socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw)?;
     let mut info = new_request(GETINFO_LEN);
     get_socket_option(&socket, IPT_SO_GET_INFO, &mut info)?;
+
     let size = read_u32(&info, GETINFO_SIZE);
     let mut entries = new_request(GET_ENTRIES_LEN + size as usize);
     entries[GET_ENTRIES_SIZE..GET_ENTRIES_SIZE + 4].copy_from_slice(&size.to_ne_bytes());
     get_socket_option(&socket, IPT_SO_GET_ENTRIES, &mut entries)?;
+
     let chains = parse_chains(&info, &entries[GET_ENTRIES_LEN..]);
     Ok(Some(Table { backend: Backend::Legacy, name: TABLE.to_owned(), chains }))
 }
@@ -98,30 +110,37 @@ fn new_request(length: usize) -> Vec<u8> {
 /// Splits the entries into chains. A user-defined chain follows an `ERROR` entry with its name. The last entry of every
 /// chain is its policy.
 fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
+    // The name and the hook of each chain, by the offset of its first entry.
     let mut starts = BTreeMap::new();
     for (name, hook) in BUILT_IN_CHAINS {
         let offset = read_u32(info, GETINFO_HOOK_ENTRY + hook as usize * size_of::<u32>());
         starts.insert(offset as usize, (name.to_owned(), Some(hook)));
     }
-    let is_header = |entry: &[u8]| extension_name(target(entry)) == b"ERROR";
     for (offset, entry) in entries(table).filter(|(_, entry)| is_header(entry)) {
         let name = c_string(target(entry).get(EXTENSION_DATA..).unwrap_or_default());
         starts.insert(offset + entry.len(), (String::from_utf8_lossy(name).into_owned(), None));
     }
+
     let mut chains: BTreeMap<String, Chain> = BTreeMap::new();
     for (offset, entry) in entries(table).filter(|(_, entry)| !is_header(entry)) {
         let Some((_, (name, hook))) = starts.range(..=offset).next_back() else { continue };
         let chain = chains.entry(name.clone()).or_default();
         chain.hook = *hook;
-        let verdict = parse_verdict(entry, |offset| Some(starts.get(&offset)?.0.clone()));
+        let verdict =
+            parse_verdict(entry, |offset| starts.get(&offset).map(|(name, _)| name.clone()));
         let handle = chain.rules.len() as u64 + 1;
         chain.rules.push(Rule { handle, conditions: parse_conditions(entry), verdict });
     }
+
     for chain in chains.values_mut() {
         let policy = chain.rules.pop().and_then(|rule| rule.verdict);
         chain.has_drop_policy = policy == Some(Verdict::Drop);
     }
     chains
+}
+
+fn is_header(entry: &[u8]) -> bool {
+    extension_name(target(entry)) == b"ERROR"
 }
 
 /// Iterates over the table entries and their offsets.
@@ -137,23 +156,33 @@ fn entries(table: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
 }
 
 fn parse_conditions(entry: &[u8]) -> Vec<Condition> {
-    let is_inverted = |flag: u8| entry[ENTRY_INVERT_FLAGS] & flag != 0;
+    let invert_flags = entry[ENTRY_INVERT_FLAGS];
     let mut conditions = Vec::new();
-    for (field, value, mask, length, flag) in ENTRY_CRITERIA {
-        let (value, mask) = (&entry[value..][..length], &entry[mask..][..length]);
+
+    for Criterion { field, value, mask, invert_flag } in ENTRY_CRITERIA {
+        let mask = &entry[mask];
         if mask.iter().any(|byte| *byte != 0) {
-            conditions.push(Condition::masked(field, mask, value, is_inverted(flag)));
+            let is_inverted = invert_flags & invert_flag != 0;
+            conditions.push(Condition::masked(field, mask, &entry[value], is_inverted));
         }
     }
-    if let Some(protocol) = read_u16(entry, ENTRY_PROTOCOL).filter(|protocol| *protocol != 0) {
-        let (value, is_inverted) = ([protocol as u8], is_inverted(IPT_INV_PROTO));
-        conditions.push(Condition::masked(Field::Protocol, &[u8::MAX], &value, is_inverted));
+    if let Some(protocol) = read_u16(entry, ENTRY_PROTOCOL)
+        && protocol != 0
+    {
+        let is_inverted = invert_flags & IPT_INV_PROTO != 0;
+        conditions.push(Condition::masked(
+            Field::Protocol,
+            &[u8::MAX],
+            &[protocol as u8],
+            is_inverted,
+        ));
     }
     if entry[ENTRY_FLAGS] & IPT_F_FRAG != 0 {
         conditions.push(Condition::Unknown);
     }
+
+    // The matches lie between the entry's header and its target. Each starts with its size.
     let mut matches = entry.get(ENTRY_LEN..entry.len() - target(entry).len()).unwrap_or_default();
-    // Each match starts with its size.
     while let Some(size) = read_u16(matches, 0).map(usize::from)
         && let Some(info) = matches.get(EXTENSION_DATA..size)
     {
@@ -161,6 +190,7 @@ fn parse_conditions(entry: &[u8]) -> Vec<Condition> {
         conditions.extend(extension::conditions(extension_name(matches), revision, info));
         matches = &matches[size..];
     }
+
     conditions
 }
 

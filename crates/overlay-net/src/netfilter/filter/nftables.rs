@@ -12,7 +12,7 @@ use super::{Backend, Chain, Table};
 use crate::netfilter::TABLE;
 use crate::netfilter::inventory::string_attribute;
 use crate::netfilter::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, netfilter_payload};
+use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
 
 const GET_TABLE: u16 = nftables_message_type(libc::NFT_MSG_GETTABLE);
 const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
@@ -29,9 +29,9 @@ pub(crate) fn read_tables(socket: &Socket, chain: &str) -> io::Result<Vec<Table>
         for (name, chains) in read_chains(socket, family)? {
             let mut table = Table { backend, name, chains };
             let hooks = [libc::NF_INET_LOCAL_IN, libc::NF_INET_FORWARD];
-            if hooks.into_iter().any(|hook| table.base_chains(hook).next().is_some())
-                || table.chains.contains_key(chain)
-            {
+            let is_filtering =
+                hooks.into_iter().any(|hook| table.base_chains(hook).next().is_some());
+            if is_filtering || table.chains.contains_key(chain) {
                 read_rules(socket, family, &mut table)?;
                 tables.push(table);
             }
@@ -48,25 +48,39 @@ fn read_chains(
     let mut tables = BTreeMap::new();
     dump(socket, GET_TABLE, family, &[], |table| {
         let is_dormant = find_u32(table, NFTA_TABLE_FLAGS).unwrap_or(0) & NFT_TABLE_F_DORMANT != 0;
-        let name = string_attribute(table, NFTA_TABLE_NAME);
-        if let Some(name) = name.filter(|name| name != TABLE && !is_dormant) {
+        if let Some(name) = string_attribute(table, NFTA_TABLE_NAME)
+            && name != TABLE
+            && !is_dormant
+        {
             tables.insert(name, BTreeMap::new());
         }
     })?;
+
     dump(socket, GET_CHAIN, family, &[], |chain| {
         let table = string_attribute(chain, NFTA_CHAIN_TABLE).unwrap_or_default();
         if let Some(chains) = tables.get_mut(&table)
             && let Some(name) = string_attribute(chain, NFTA_CHAIN_NAME)
         {
-            let is_filter = string_attribute(chain, NFTA_CHAIN_TYPE).as_deref() == Some("filter");
-            let hook = find(chain, NFTA_CHAIN_HOOK).filter(|_| is_filter);
-            let hook = hook.and_then(|hook| find_u32(hook, NFTA_HOOK_HOOKNUM));
-            let has_drop_policy = find_u32(chain, NFTA_CHAIN_POLICY) == Some(libc::NF_DROP as u32);
-            let hook = hook.map(|hook| hook as libc::c_int);
-            chains.insert(name, Chain { hook, has_drop_policy, rules: Vec::new() });
+            chains.insert(name, parse_chain(chain));
         }
     })?;
+
     Ok(tables)
+}
+
+/// Parses a chain without its rules. Only a chain of type `filter` counts as a base chain.
+fn parse_chain(chain: &[u8]) -> Chain {
+    let is_filter = string_attribute(chain, NFTA_CHAIN_TYPE).as_deref() == Some("filter");
+    let hook = match find_attribute(chain, NFTA_CHAIN_HOOK) {
+        Some(hook) if is_filter => find_u32(hook, NFTA_HOOK_HOOKNUM),
+        _ => None,
+    };
+
+    Chain {
+        hook: hook.map(|hook| hook as libc::c_int),
+        has_drop_policy: find_u32(chain, NFTA_CHAIN_POLICY) == Some(libc::NF_DROP as u32),
+        rules: Vec::new(),
+    }
 }
 
 fn read_rules(socket: &Socket, family: u8, table: &mut Table) -> io::Result<()> {
@@ -74,6 +88,7 @@ fn read_rules(socket: &Socket, family: u8, table: &mut Table) -> io::Result<()> 
     dump(socket, GET_RULE, family, &[(NFTA_RULE_TABLE, table.name.as_str())], |rule| {
         encoded.push(rule.to_vec());
     })?;
+
     let names: BTreeSet<_> = encoded.iter().flat_map(|rule| expression::set_names(rule)).collect();
     let mut sets = Sets::new();
     for name in names {
@@ -81,12 +96,14 @@ fn read_rules(socket: &Socket, family: u8, table: &mut Table) -> io::Result<()> 
             sets.insert(name, elements);
         }
     }
+
     for rule in encoded {
         let chain = string_attribute(&rule, NFTA_RULE_CHAIN).unwrap_or_default();
         if let Some(chain) = table.chains.get_mut(&chain) {
             chain.rules.extend(expression::parse_rule(&rule, &sets));
         }
     }
+
     Ok(())
 }
 
@@ -101,11 +118,14 @@ fn read_set(
     let filter = [(NFTA_SET_ELEM_LIST_TABLE, table), (NFTA_SET_ELEM_LIST_SET, set)];
     dump(socket, GET_ELEMENTS, family, &filter, |part| {
         if elements.len() <= MAX_SET_ELEMENTS {
-            let list = attributes(find(part, NFTA_SET_ELEM_LIST_ELEMENTS).unwrap_or_default());
+            let list =
+                attributes(find_attribute(part, NFTA_SET_ELEM_LIST_ELEMENTS).unwrap_or_default());
             elements.extend(list.filter_map(|(_, element)| Element::parse(element)));
         }
     })?;
-    elements.sort_by(|a, b| (&a.key, !a.is_interval_end).cmp(&(&b.key, !b.is_interval_end)));
+
+    // Where two intervals touch, the end of the first sorts before the start of the second.
+    elements.sort_by(|a, b| a.key.cmp(&b.key).then(b.is_interval_end.cmp(&a.is_interval_end)));
     Ok((elements.len() <= MAX_SET_ELEMENTS).then_some(elements))
 }
 
@@ -119,16 +139,14 @@ fn dump(
 ) -> io::Result<()> {
     let mut request = Buffer::default();
     request.netfilter_message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
-        filter.iter().for_each(|(attribute, value)| body.string(*attribute, value));
+        for (attribute, value) in filter {
+            body.string(*attribute, value);
+        }
     });
     socket.send(&request)?;
     socket.receive(1, |body| callback(netfilter_payload(body)))
 }
 
-fn find(bytes: &[u8], kind: u16) -> Option<&[u8]> {
-    attributes(bytes).find(|(attribute_kind, _)| *attribute_kind == kind).map(|(_, value)| value)
-}
-
 fn find_u32(bytes: &[u8], kind: u16) -> Option<u32> {
-    find(bytes, kind)?.try_into().ok().map(u32::from_be_bytes)
+    find_attribute(bytes, kind)?.try_into().ok().map(u32::from_be_bytes)
 }

@@ -70,7 +70,9 @@ impl Table {
     /// Returns whether the base chain `chain` drops `packet`. The chain `ignored` is treated as empty.
     pub fn drops(&self, chain: &str, packet: &Packet, uncertain: Uncertain, ignored: &str) -> bool {
         let visited = HashMap::from([(ignored, Exits { accepts: false, returns: true })]);
-        let exits = Evaluation { table: self, packet, uncertain, visited }.chain(chain, 0);
+        let mut evaluation = Evaluation { table: self, packet, uncertain, visited };
+        let exits = evaluation.chain(chain, 0);
+
         let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
         !exits.accepts && (has_drop_policy || !exits.returns)
     }
@@ -87,6 +89,7 @@ impl<'a> Evaluation<'a> {
         if let Some(exits) = self.visited.get(name) {
             return *exits;
         }
+
         let table = self.table;
         let rules = if depth < MAX_DEPTH { table.rules(name) } else { &[] };
         let exits = self.rules(rules, depth);
@@ -103,6 +106,9 @@ impl<'a> Evaluation<'a> {
                 None if self.uncertain == Uncertain::Allow => false,
                 _ => continue,
             };
+
+            // `continues` is whether the packet can reach the next rule even if this one matches.
+            // That includes a conditional drop, which does not count as dropping by default.
             let (taken, continues) = match verdict {
                 Verdict::Accept => (Exits { accepts: true, returns: false }, false),
                 Verdict::Return => (Exits { accepts: false, returns: true }, false),
@@ -113,13 +119,23 @@ impl<'a> Evaluation<'a> {
                     (Exits { accepts, returns: false }, returns)
                 }
             };
+
             exits.accepts |= taken.accepts;
             exits.returns |= taken.returns;
             if is_certain && !continues {
                 return exits;
             }
         }
+
         Exits { returns: true, ..exits }
+    }
+}
+
+impl Interface {
+    fn padded_name(&self) -> Vec<u8> {
+        let mut name = self.name.clone().into_bytes();
+        name.resize(libc::IFNAMSIZ, 0);
+        name
     }
 }
 
@@ -143,6 +159,7 @@ impl Packet {
         for (byte, mask) in value.iter_mut().zip(operand.mask.iter().flatten()) {
             *byte &= mask;
         }
+
         let mut is_member = false;
         for range in ranges {
             let value = value.get(..range.start().len())?;
@@ -152,16 +169,12 @@ impl Packet {
     }
 
     fn field(&self, field: Field) -> Option<Vec<u8>> {
-        let name = |interface: &Interface| {
-            let mut name = interface.name.clone().into_bytes();
-            name.resize(libc::IFNAMSIZ, 0);
-            name
-        };
         let is_translated = self.connection == Connection::Translated;
         let state = match self.connection {
             Connection::New | Connection::Translated => NF_CT_STATE_NEW,
             Connection::Established => NF_CT_STATE_ESTABLISHED,
         };
+
         Some(match field {
             Field::Family => vec![libc::NFPROTO_IPV4 as u8],
             Field::Protocol => vec![self.protocol.number()],
@@ -169,9 +182,9 @@ impl Packet {
             Field::DestinationAddress => self.destination?.octets().to_vec(),
             Field::Ports => [SOURCE_PORT.to_be_bytes(), self.port?.to_be_bytes()].concat(),
             Field::DestinationPort => self.port?.to_be_bytes().to_vec(),
-            Field::InputName => name(self.input.as_ref()?),
+            Field::InputName => self.input.as_ref()?.padded_name(),
             Field::InputIndex => self.input.as_ref()?.index.to_ne_bytes().to_vec(),
-            Field::OutputName => name(self.output.as_ref()?),
+            Field::OutputName => self.output.as_ref()?.padded_name(),
             Field::OutputIndex => self.output.as_ref()?.index.to_ne_bytes().to_vec(),
             Field::State => state.to_ne_bytes().to_vec(),
             Field::ExtensionState => {

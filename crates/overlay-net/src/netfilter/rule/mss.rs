@@ -15,10 +15,12 @@ impl Rule {
     pub fn clamp_mss(self) -> Self {
         let flags = self.tcp().payload(TCP_FLAGS, 0);
         let syn = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);
+
         let route_mss = syn.expression("rt", |body| {
             body.be32(NFTA_RT_DREG, FIRST_REGISTER);
             body.be32(NFTA_RT_KEY, NFT_RT_TCPMSS);
         });
+
         let big_endian = route_mss.expression("byteorder", |body| {
             body.be32(NFTA_BYTEORDER_SREG, FIRST_REGISTER);
             body.be32(NFTA_BYTEORDER_DREG, FIRST_REGISTER);
@@ -26,6 +28,7 @@ impl Rule {
             body.be32(NFTA_BYTEORDER_LEN, MSS_LENGTH);
             body.be32(NFTA_BYTEORDER_SIZE, MSS_LENGTH);
         });
+
         big_endian.expression("exthdr", |body| {
             body.be32(NFTA_EXTHDR_SREG, FIRST_REGISTER);
             body.attribute(NFTA_EXTHDR_TYPE, &[TCP_OPTION_MSS]);

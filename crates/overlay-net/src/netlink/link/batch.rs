@@ -33,10 +33,8 @@ impl Batch {
 
     /// Brings a link up.
     pub fn set_up(self, name: &str) -> Self {
-        self.with_message(
-            RouteNetlinkMessage::NewLink(LinkUnspec::new_with_name(name).up().build()),
-            0,
-        )
+        let message = LinkUnspec::new_with_name(name).up().build();
+        self.with_message(RouteNetlinkMessage::NewLink(message), 0)
     }
 
     /// Deletes a link.
@@ -71,8 +69,9 @@ impl Batch {
 
     /// Adds or replaces routes of either address family.
     pub fn add_route_messages(mut self, routes: impl IntoIterator<Item = RouteMessage>) -> Self {
-        let add = |route| (RouteNetlinkMessage::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE);
-        self.0.extend(routes.into_iter().map(add));
+        for route in routes {
+            self.0.push((RouteNetlinkMessage::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE));
+        }
         self
     }
 
@@ -89,11 +88,13 @@ impl Batch {
     /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages of that system call.
     pub fn commit(&self, socket: &Socket) -> io::Result<()> {
         for chunk in self.0.chunks(MESSAGES_PER_CALL) {
-            let (mut batch, mut last_offset) = (Buffer::default(), 0);
+            let mut batch = Buffer::default();
+            let mut last_offset = 0;
             for (message, flags) in chunk {
                 last_offset = batch.len();
                 append_message(&mut batch, message, *flags);
             }
+
             // Only the last message is acknowledged, but errors are reported for every message.
             batch.request_ack(last_offset, LAST_SEQUENCE);
             socket.send(&batch)?;

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use ipnet::Ipv6Net;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::AddressAttribute;
+use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourHeader, NeighbourMessage, NeighbourState,
 };
@@ -47,8 +47,8 @@ impl Links {
     /// Adds or replaces routes.
     pub(crate) async fn set_routes6(&self, routes: Vec<(Ipv6Net, Route6)>) -> Result<()> {
         let operation = format!("add {} IPv6 routes", routes.len());
-        let batch =
-            Batch::default().add_route_messages(routes.iter().map(|(to, r)| r.message(*to)));
+        let batch = Batch::default()
+            .add_route_messages(routes.iter().map(|(to, route)| route.message(*to)));
         self.ns.run(move || batch.open_and_commit()).await?.context(|| operation)
     }
 
@@ -58,6 +58,7 @@ impl Links {
         // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
+
         let result = self.handle.route().del(message).execute().await;
         match result.context(|| format!("delete route {to}")) {
             Err(error) if error.is_not_found() => Ok(()),
@@ -75,8 +76,7 @@ impl Links {
         let neighbors = self.handle.neighbours();
         let request = neighbors.add(link, IpAddr::V6(entry.address));
         let request = request.link_layer_address(&entry.mac).state(NeighbourState::Permanent);
-        let operation = || format!("add neighbor {}", entry.address);
-        request.replace().execute().await.context(operation)
+        request.replace().execute().await.context(|| format!("add neighbor {}", entry.address))
     }
 
     /// Deletes a permanent neighbor entry if it exists.
@@ -90,6 +90,7 @@ impl Links {
         };
         let destination = NeighbourAddress::Inet6(entry.address);
         message.attributes = vec![NeighbourAttribute::Destination(destination)];
+
         let result = self.handle.neighbours().del(message).execute().await;
         match result.context(|| format!("delete neighbor {}", entry.address)) {
             Err(error) if error.is_not_found() => Ok(()),
@@ -107,13 +108,7 @@ impl Links {
 
     /// Lists the IPv6 addresses as `(link index, address)` pairs.
     pub(crate) async fn addresses6(&self) -> Result<Vec<(u32, Ipv6Addr)>> {
-        let dump = self.handle.address().get().execute().map_ok(|message| {
-            let address = message.attributes.iter().find_map(|attribute| match attribute {
-                AddressAttribute::Address(IpAddr::V6(address)) => Some(*address),
-                _ => None,
-            });
-            address.map(|address| (message.header.index, address))
-        });
+        let dump = self.handle.address().get().execute().map_ok(|message| parse_address(&message));
         let entries: Vec<_> = dump.try_collect().await.context(|| "list addresses".to_owned())?;
         Ok(entries.into_iter().flatten().collect())
     }
@@ -159,11 +154,20 @@ fn route_builder(to: Ipv6Net) -> RouteMessageBuilder<Ipv6Addr> {
     RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(to.network(), to.prefix_len())
 }
 
+fn parse_address(message: &AddressMessage) -> Option<(u32, Ipv6Addr)> {
+    message.attributes.iter().find_map(|attribute| match attribute {
+        AddressAttribute::Address(IpAddr::V6(address)) => Some((message.header.index, *address)),
+        _ => None,
+    })
+}
+
 fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
     if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
         return None;
     }
-    let (mut mac, mut address) = (None, None);
+
+    let mut mac = None;
+    let mut address = None;
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(bytes) => {
@@ -182,12 +186,14 @@ fn is_local_address(address: Ipv6Addr) -> io::Result<bool> {
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
         let mut header = [0; HEADER_LEN];
-        (header[FAMILY_OFFSET], header[DST_LEN_OFFSET]) = (libc::AF_INET6 as u8, 128);
+        header[FAMILY_OFFSET] = libc::AF_INET6 as u8;
+        header[DST_LEN_OFFSET] = 128;
         body.raw(&header);
         body.attribute(libc::RTA_DST, &address.octets());
     });
-    let mut kind = None;
     socket.send(&request)?;
+
+    let mut kind = None;
     match socket.receive(1, |body| kind = body.get(TYPE_OFFSET).copied()) {
         // No route exists yet.
         Err(error) if error.raw_os_error() == Some(libc::ENETUNREACH) => Ok(false),
@@ -203,19 +209,22 @@ pub(super) fn list_in_current_ns() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
         header[FAMILY_OFFSET] = libc::AF_INET6 as u8;
         body.raw(&header);
     });
-    let mut routes = BTreeMap::new();
     socket.send(&request)?;
+
+    let mut routes = BTreeMap::new();
     socket.receive(1, |body| routes.extend(parse_route(body)))?;
     Ok(routes)
 }
 
 fn parse_route(body: &[u8]) -> Option<(Ipv6Net, Route6)> {
     let header = body.get(..HEADER_LEN)?;
-    let (prefix, table, kind) = (header[DST_LEN_OFFSET], header[TABLE_OFFSET], header[TYPE_OFFSET]);
-    if table != RouteHeader::RT_TABLE_MAIN {
+    if header[TABLE_OFFSET] != RouteHeader::RT_TABLE_MAIN {
         return None;
     }
-    let (mut to, mut gateway, mut link) = (Ipv6Addr::UNSPECIFIED, None, None);
+
+    let mut to = Ipv6Addr::UNSPECIFIED;
+    let mut gateway = None;
+    let mut link = None;
     for (attribute, value) in attributes(&body[HEADER_LEN..]) {
         match attribute {
             libc::RTA_DST => to = Ipv6Addr::from(<[u8; 16]>::try_from(value).ok()?),
@@ -226,11 +235,13 @@ fn parse_route(body: &[u8]) -> Option<(Ipv6Net, Route6)> {
             _ => {}
         }
     }
+
     if to.is_unicast_link_local() || to.is_multicast() {
         return None;
     }
-    let to = Ipv6Net::new(to, prefix).ok()?;
-    let route = match (kind, gateway, link) {
+
+    let to = Ipv6Net::new(to, header[DST_LEN_OFFSET]).ok()?;
+    let route = match (header[TYPE_OFFSET], gateway, link) {
         (libc::RTN_UNREACHABLE, ..) => Route6::Unreachable,
         (libc::RTN_UNICAST, Some(gateway), Some(link)) => Route6::Via { gateway, link },
         (libc::RTN_UNICAST, None, Some(link)) => Route6::Link { link },

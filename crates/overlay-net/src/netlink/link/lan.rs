@@ -17,14 +17,16 @@ impl Links {
     pub(crate) async fn add_lan_link(
         &self,
         name: &str,
-        (parent, kind): (&str, LanKind),
+        parent: &str,
+        kind: LanKind,
         mac: Option<Mac>,
         target: &NetNs,
     ) -> Result<()> {
-        let message = lan_message(name, (self.index(parent).await?, kind), mac, target);
+        let message = lan_message(name, self.index(parent).await?, kind, mac, target);
         let driver = kind.driver();
-        match self.add_optional(message, driver, || format!("add {driver} link on {parent}")).await
-        {
+        let result =
+            self.add_optional(message, driver, || format!("add {driver} link on {parent}")).await;
+        match result {
             Err(error) if error.errno() == Some(libc::EBUSY) => Err(NetError::Invalid(format!(
                 "cannot add a {driver} link on {parent}: it is a port of a bridge or bond, or has \
                  links of another type"
@@ -36,7 +38,7 @@ impl Links {
     /// Fails if the kernel does not support links of this kind.
     pub(crate) async fn check_lan_support(&self, kind: LanKind) -> Result<()> {
         // The kernel looks up the link type, and loads its module, before it rejects the parent.
-        let message = lan_message("probe%d", (UNUSED_INDEX, kind), None, &self.ns);
+        let message = lan_message("probe%d", UNUSED_INDEX, kind, None, &self.ns);
         match self.add_optional(message, kind.driver(), String::new).await {
             Err(error @ NetError::KernelFeature { .. }) => Err(error),
             _ => Ok(()),
@@ -87,7 +89,8 @@ impl Links {
 
 fn lan_message(
     name: &str,
-    (parent, kind): (u32, LanKind),
+    parent: u32,
+    kind: LanKind,
     mac: Option<Mac>,
     target: &NetNs,
 ) -> LinkMessage {

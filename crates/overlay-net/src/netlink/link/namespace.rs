@@ -15,7 +15,7 @@ use super::{
 };
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, Socket, find_attribute};
 
 // Sizes and field offsets of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which precede the attributes.
 const LINK_HEADER_LEN: usize = 16;
@@ -47,29 +47,34 @@ impl Links {
 fn read_in_current_ns() -> io::Result<NamespaceState> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut state = NamespaceState::default();
+
     dump(&socket, libc::RTM_GETLINK, LINK_HEADER_LEN, |header, attrs| {
         let up = read_u32(header, LINK_FLAGS_OFFSET) & libc::IFF_UP as u32 != 0;
-        let name = attributes(attrs).find(|(kind, _)| *kind == libc::IFLA_IFNAME);
-        let name = name.map_or(&[][..], |(_, name)| name.strip_suffix(&[0]).unwrap_or(name));
-        let name = String::from_utf8_lossy(name).into_owned();
+        let name = find_attribute(attrs, libc::IFLA_IFNAME).unwrap_or_default();
+        let name = String::from_utf8_lossy(name.strip_suffix(&[0]).unwrap_or(name)).into_owned();
         state.links.insert(name, (read_u32(header, INDEX_OFFSET), up));
     })?;
+
     dump(&socket, libc::RTM_GETADDR, ADDRESS_HEADER_LEN, |header, attrs| {
         // IPv6 addresses only have `IFA_ADDRESS`.
-        let local = attributes(attrs).find(|(kind, _)| *kind == libc::IFA_LOCAL);
-        let local =
-            local.or_else(|| attributes(attrs).find(|(kind, _)| *kind == libc::IFA_ADDRESS));
-        let local = local.and_then(|(_, value)| parse_address(value));
-        state.addresses.extend(local.map(|local| (read_u32(header, INDEX_OFFSET), local)));
+        let local = find_attribute(attrs, libc::IFA_LOCAL)
+            .or_else(|| find_attribute(attrs, libc::IFA_ADDRESS));
+        if let Some(address) = local.and_then(parse_address) {
+            state.addresses.insert((read_u32(header, INDEX_OFFSET), address));
+        }
     })?;
+
     dump(&socket, libc::RTM_GETNEIGH, NEIGHBOR_HEADER_LEN, |header, attrs| {
-        let to = attributes(attrs).find(|(kind, _)| *kind == libc::NDA_DST);
-        let to = to.and_then(|(_, value)| parse_address(value));
-        state.neighbors.extend(to.map(|to| (read_u32(header, INDEX_OFFSET), to)));
+        if let Some(address) = find_attribute(attrs, libc::NDA_DST).and_then(parse_address) {
+            state.neighbors.insert((read_u32(header, INDEX_OFFSET), address));
+        }
     })?;
-    let routes = route::list_all_tables(&socket)?;
-    let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
-    state.routes = main.map(|((_, to), route)| (to, route)).collect();
+
+    for ((table, to), route) in route::list_all_tables(&socket)? {
+        if table == TABLE_MAIN {
+            state.routes.insert(to, route);
+        }
+    }
     state.routes6 = ipv6::list_in_current_ns()?.into_keys().collect();
     state.policy_routes = policy_route::list_in_current_ns()?.into_keys().collect();
     Ok(state)
@@ -78,26 +83,29 @@ fn read_in_current_ns() -> io::Result<NamespaceState> {
 /// Blocking version of [`Links::wait_ready`]. Takes a link index and a socket in the link's namespace.
 pub(crate) fn wait_ready_blocking(socket: &Socket, link: u32) -> io::Result<()> {
     for _ in 0..READY_MAX_ATTEMPTS {
-        let mut request = Buffer::default();
-        request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {
-            let mut header = [0; LINK_HEADER_LEN];
-            header[INDEX_OFFSET..INDEX_OFFSET + 4].copy_from_slice(&link.to_ne_bytes());
-            body.raw(&header);
-        });
-        let mut ready = false;
-        socket.send(&request)?;
-        socket.receive(1, |body| {
-            let attrs = attributes(body.get(LINK_HEADER_LEN..).unwrap_or_default());
-            ready |= attrs
-                .into_iter()
-                .any(|attr| attr == (libc::IFLA_OPERSTATE, &[libc::IF_OPER_UP as u8]));
-        })?;
-        if ready {
+        if is_ready(socket, link)? {
             return Ok(());
         }
         thread::sleep(READY_POLL_INTERVAL);
     }
     Err(io::Error::from_raw_os_error(libc::ETIMEDOUT))
+}
+
+fn is_ready(socket: &Socket, link: u32) -> io::Result<bool> {
+    let mut request = Buffer::default();
+    request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {
+        let mut header = [0; LINK_HEADER_LEN];
+        header[INDEX_OFFSET..INDEX_OFFSET + 4].copy_from_slice(&link.to_ne_bytes());
+        body.raw(&header);
+    });
+    socket.send(&request)?;
+
+    let mut ready = false;
+    socket.receive(1, |body| {
+        let attrs = body.get(LINK_HEADER_LEN..).unwrap_or_default();
+        ready |= find_attribute(attrs, libc::IFLA_OPERSTATE) == Some(&[libc::IF_OPER_UP as u8]);
+    })?;
+    Ok(ready)
 }
 
 /// Dumps all objects of a type and calls `callback` with the header and attributes of each object.
@@ -123,6 +131,9 @@ fn read_u32(header: &[u8], offset: usize) -> u32 {
 }
 
 fn parse_address(value: &[u8]) -> Option<IpAddr> {
-    let ipv4 = <[u8; 4]>::try_from(value).map(|ipv4| IpAddr::V4(Ipv4Addr::from(ipv4)));
-    ipv4.or_else(|_| <[u8; 16]>::try_from(value).map(|ipv6| IpAddr::V6(Ipv6Addr::from(ipv6)))).ok()
+    if let Ok(octets) = <[u8; 4]>::try_from(value) {
+        return Some(Ipv4Addr::from(octets).into());
+    }
+    let octets = <[u8; 16]>::try_from(value).ok()?;
+    Some(Ipv6Addr::from(octets).into())
 }

@@ -68,7 +68,7 @@ impl Links {
         operation: &str,
     ) -> Result<Vec<(u32, Neighbor)>> {
         let entries: Vec<_> = dump
-            .map_ok(|m| parse_neighbor(&m))
+            .map_ok(|message| parse_neighbor(&message))
             .try_collect()
             .await
             .context(|| operation.to_owned())?;
@@ -94,6 +94,7 @@ impl Neighbor {
                 ],
             ),
         };
+
         message.header = NeighbourHeader {
             family,
             ifindex: link,
@@ -122,7 +123,9 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
     if u16::from(message.header.state) & u16::from(NeighbourState::Permanent) == 0 {
         return None;
     }
-    let (mut mac, mut address) = (None, None);
+
+    let mut mac = None;
+    let mut address = None;
     for attribute in &message.attributes {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(bytes) => {
@@ -132,6 +135,7 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor)> {
             _ => {}
         }
     }
+
     let entry = match message.header.family {
         AddressFamily::Inet => Neighbor::Address { address: address?, mac: mac? },
         AddressFamily::Bridge => Neighbor::Fdb { mac: mac?, node: address? },

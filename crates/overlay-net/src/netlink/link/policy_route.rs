@@ -100,17 +100,14 @@ impl Selector {
         header[SRC_LEN_OFFSET] = if matches!(self, Self::Source(_)) { 32 } else { 0 };
         header[ACTION_OFFSET] = FR_ACT_TO_TBL;
         body.raw(&header);
-        let write_mark = |body: &mut Buffer, write_mark: u16| {
-            body.attribute(FRA_FWMARK, &u32::from(write_mark).to_ne_bytes());
-            body.attribute(FRA_FWMASK, &u32::MAX.to_ne_bytes());
-        };
+
         let priority = match self {
             Self::Unmarked => {
-                write_mark(body, 0);
+                encode_mark(body, 0);
                 PRIORITY_UNMARKED
             }
             Self::Mark(number) => {
-                write_mark(body, number);
+                encode_mark(body, number);
                 PRIORITY_SELECTED
             }
             Self::Source(address) => {
@@ -118,9 +115,15 @@ impl Selector {
                 PRIORITY_SELECTED
             }
         };
+
         body.attribute(FRA_PRIORITY, &priority.to_ne_bytes());
         body.attribute(FRA_TABLE, &self.table().to_ne_bytes());
     }
+}
+
+fn encode_mark(body: &mut Buffer, mark: u16) {
+    body.attribute(FRA_FWMARK, &u32::from(mark).to_ne_bytes());
+    body.attribute(FRA_FWMASK, &u32::MAX.to_ne_bytes());
 }
 
 /// Blocking version of [`Links::set_policy_route`] for the calling thread's namespace.
@@ -138,6 +141,7 @@ pub(crate) fn set_policy_route_in_current_ns(
 fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     change_rule(&socket, libc::RTM_DELRULE, 0, selector, libc::ENOENT)?;
+
     if selector == Selector::Unmarked {
         return Ok(());
     }
@@ -169,19 +173,27 @@ pub(super) fn list_in_current_ns() -> io::Result<PolicyRoutes> {
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
         body.raw(&header);
     });
-    let mut selectors = BTreeSet::new();
     socket.send(&request)?;
+    let mut selectors = BTreeSet::new();
     socket.receive(1, |body| selectors.extend(parse_rule(body)))?;
+
     let routes = route::list_all_tables(&socket)?;
-    let route = |selector: &Selector| match selector {
-        Selector::Unmarked => None,
-        _ => routes.get(&(selector.table(), Ipv4Net::default())).copied(),
-    };
-    Ok(selectors.into_iter().map(|selector| (selector, route(&selector))).collect())
+    let mut policy_routes = PolicyRoutes::new();
+    for selector in selectors {
+        let route = match selector {
+            Selector::Unmarked => None,
+            _ => routes.get(&(selector.table(), Ipv4Net::default())).copied(),
+        };
+        policy_routes.insert(selector, route);
+    }
+    Ok(policy_routes)
 }
 
 fn parse_rule(body: &[u8]) -> Option<Selector> {
-    let (mut source, mut mark, mut table, mut priority) = (None, 0, 0, 0);
+    let mut source = None;
+    let mut mark = 0;
+    let mut table = 0;
+    let mut priority = 0;
     for (kind, value) in attributes(body.get(HEADER_LEN..)?) {
         let Ok(value) = <[u8; 4]>::try_from(value) else { continue };
         match kind {
@@ -192,6 +204,7 @@ fn parse_rule(body: &[u8]) -> Option<Selector> {
             _ => {}
         }
     }
+
     match (priority, table) {
         (PRIORITY_UNMARKED, TABLE_MAIN) => Some(Selector::Unmarked),
         (PRIORITY_SELECTED, SOURCE_TABLE) => source.map(Selector::Source),

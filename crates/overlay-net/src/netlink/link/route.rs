@@ -17,7 +17,7 @@ use rtnetlink::RouteMessageBuilder;
 use super::Links;
 use super::batch::{Batch, append_message};
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, Socket, attributes, find_attribute};
 
 /// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
@@ -55,6 +55,7 @@ impl Links {
             Some(dev) => Some(self.index(dev).await?),
             None => None,
         };
+
         let message = match (via, link) {
             (Some(gateway), Some(link)) => Route::Via { gateway, link }.message(to),
             (None, Some(link)) => Route::Link { link }.message(to),
@@ -89,6 +90,7 @@ impl Links {
         // Unspecified values match any route, regardless of its origin.
         message.header.protocol = RouteProtocol::Unspec;
         message.header.kind = RouteType::Unspec;
+
         let result = self.handle.route().del(message).execute().await;
         match result.context(|| format!("delete route {to}")) {
             Err(error) if error.is_not_found() => Ok(()),
@@ -155,6 +157,7 @@ pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io:
     message.header.protocol = RouteProtocol::Unspec;
     message.header.kind = RouteType::Unspec;
     message.header.scope = RouteScope::NoWhere;
+
     let mut request = Buffer::default();
     append_message(&mut request, &RouteNetlinkMessage::DelRoute(message), NLM_F_ACK);
     request.request_ack(0, LAST_SEQUENCE);
@@ -211,20 +214,25 @@ fn parse_host_route(body: &[u8]) -> Option<HostRoute> {
     if !matches!(header[TYPE_OFFSET], libc::RTN_UNICAST | libc::RTN_LOCAL) {
         return None;
     }
-    let find_attribute = |expected: u16| {
-        let attribute = attributes(&body[HEADER_LEN..]).find(|(kind, _)| *kind == expected);
-        attribute.and_then(|(_, value)| <[u8; 4]>::try_from(value).ok())
-    };
-    let to = find_attribute(libc::RTA_DST).map_or(Ipv4Addr::UNSPECIFIED, Ipv4Addr::from);
-    let link = find_attribute(libc::RTA_OIF).map(u32::from_ne_bytes);
+
+    let attrs = &body[HEADER_LEN..];
+    let to = find_word(attrs, libc::RTA_DST).map_or(Ipv4Addr::UNSPECIFIED, Ipv4Addr::from);
+    let link = find_word(attrs, libc::RTA_OIF).map(u32::from_ne_bytes);
     Some(HostRoute { to: Ipv4Net::new(to, header[DST_LEN_OFFSET]).ok()?, link })
+}
+
+/// Returns the value of a four-byte attribute.
+fn find_word(attrs: &[u8], kind: u16) -> Option<[u8; 4]> {
+    find_attribute(attrs, kind)?.try_into().ok()
 }
 
 fn parse_route(body: &[u8]) -> Option<((u32, Ipv4Net), Route)> {
     let header = body.get(..HEADER_LEN)?;
-    let (prefix, kind) = (header[DST_LEN_OFFSET], header[TYPE_OFFSET]);
+
     let mut table = u32::from(header[TABLE_OFFSET]);
-    let (mut to, mut gateway, mut link) = (Ipv4Addr::UNSPECIFIED, None, None);
+    let mut to = Ipv4Addr::UNSPECIFIED;
+    let mut gateway = None;
+    let mut link = None;
     for (attribute, value) in attributes(&body[HEADER_LEN..]) {
         let Ok(value) = <[u8; 4]>::try_from(value) else { continue };
         match attribute {
@@ -235,8 +243,9 @@ fn parse_route(body: &[u8]) -> Option<((u32, Ipv4Net), Route)> {
             _ => {}
         }
     }
-    let to = Ipv4Net::new(to, prefix).ok()?;
-    let route = match (kind, gateway, link) {
+
+    let to = Ipv4Net::new(to, header[DST_LEN_OFFSET]).ok()?;
+    let route = match (header[TYPE_OFFSET], gateway, link) {
         (libc::RTN_UNREACHABLE, ..) => Route::Unreachable,
         (libc::RTN_UNICAST, Some(gateway), Some(link)) => Route::Via { gateway, link },
         (libc::RTN_UNICAST, None, Some(link)) => Route::Link { link },

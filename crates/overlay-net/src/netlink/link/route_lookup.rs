@@ -9,7 +9,7 @@ use nix::sys::socket::SockProtocol;
 use super::Links;
 use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN};
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, Socket, attributes, find_attribute};
 
 /// Route metric that holds the MTU (linux/rtnetlink.h).
 const RTAX_MTU: u16 = 2;
@@ -48,29 +48,31 @@ fn lookup(socket: &Socket, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
     let mut request = Buffer::default();
     request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
         let mut header = [0; HEADER_LEN];
-        (header[FAMILY_OFFSET], header[DST_LEN_OFFSET]) = (libc::AF_INET as u8, 32);
+        header[FAMILY_OFFSET] = libc::AF_INET as u8;
+        header[DST_LEN_OFFSET] = 32;
         body.raw(&header);
         body.attribute(libc::RTA_DST, &to.octets());
     });
-    let mut route = ResolvedRoute::default();
     socket.send(&request)?;
+
+    let mut route = ResolvedRoute::default();
     socket.receive(1, |body| route = parse_route(body.get(HEADER_LEN..).unwrap_or_default()))?;
     Ok(route)
 }
 
 fn parse_route(bytes: &[u8]) -> ResolvedRoute {
-    let parse_u32 = |value: &[u8]| value.try_into().ok().map(u32::from_ne_bytes);
     let mut route = ResolvedRoute::default();
     for (kind, value) in attributes(bytes) {
         match kind {
             libc::RTA_OIF => route.link = parse_u32(value).unwrap_or_default(),
             libc::RTA_GATEWAY => route.has_gateway = true,
-            libc::RTA_METRICS => {
-                let mtu = attributes(value).find(|(kind, _)| *kind == RTAX_MTU);
-                route.mtu = mtu.and_then(|(_, value)| parse_u32(value));
-            }
+            libc::RTA_METRICS => route.mtu = find_attribute(value, RTAX_MTU).and_then(parse_u32),
             _ => {}
         }
     }
     route
+}
+
+fn parse_u32(value: &[u8]) -> Option<u32> {
+    value.try_into().ok().map(u32::from_ne_bytes)
 }

@@ -1,7 +1,6 @@
 //! Restores missing configuration on the container-side end of a veth pair. Existing routes with a different target are
 //! preserved, because a container with the privileges to change its network may have set them intentionally.
 
-use std::net::IpAddr;
 use std::path::Path;
 
 use ipnet::Ipv4Net;
@@ -31,24 +30,31 @@ impl VethLink<'_> {
     pub fn find_missing(&self, state: &NamespaceState) -> Option<MissingConfig> {
         // If this end is missing, so is its peer, and the network recreates the pair.
         let (link, up) = state.links.get(&self.interface).copied()?;
-        let is_assigned = |address: IpAddr| state.addresses.contains(&(link, address));
-        let has_neighbor = |address: IpAddr| state.neighbors.contains(&(link, address));
+
+        let mut routes = self.routes(link);
+        routes.retain(|(to, _)| !state.routes.contains_key(to));
         let source = Selector::Source(self.address);
-        let routes = self.routes(link).into_iter();
         let missing = MissingConfig {
             link,
             link_down: !up,
-            address: !is_assigned(self.address.into()),
-            gateway_neighbor: !has_neighbor(self.network.gateway.into()),
-            routes: routes.filter(|(to, _)| !state.routes.contains_key(to)).collect(),
+            address: !state.addresses.contains(&(link, self.address.into())),
+            gateway_neighbor: !state.neighbors.contains(&(link, self.network.gateway.into())),
+            routes,
             policy_route: self.network.ingress && !state.policy_routes.contains(&source),
-            ipv6: self.network.ipv6.is_some_and(|ipv6| {
-                let is_routed = state.routes6.contains(&ipv6.subnet.trunc());
-                let has_address = is_assigned(ipv6.derive_address(self.address).into());
-                !has_address || !has_neighbor(ipv6.gateway.into()) || !is_routed
-            }),
+            ipv6: self.lacks_ipv6(state, link),
         };
-        (missing != MissingConfig { link, ..MissingConfig::default() }).then_some(missing)
+
+        let nothing_missing = MissingConfig { link, ..MissingConfig::default() };
+        (missing != nothing_missing).then_some(missing)
+    }
+
+    fn lacks_ipv6(&self, state: &NamespaceState, link: u32) -> bool {
+        let Some(ipv6) = self.network.ipv6 else { return false };
+        let address = ipv6.derive_address(self.address);
+
+        !state.addresses.contains(&(link, address.into()))
+            || !state.neighbors.contains(&(link, ipv6.gateway.into()))
+            || !state.routes6.contains(&ipv6.subnet.trunc())
     }
 
     /// Detects and restores missing configuration in the container namespace pinned at `pin`.
@@ -67,22 +73,27 @@ impl VethLink<'_> {
         missing: MissingConfig,
         changes: &mut Changes,
     ) -> Result<()> {
-        let (link, eth) = (missing.link, self.interface.clone());
+        let link = missing.link;
+
         if missing.link_down {
-            container.set_up(&eth).await?;
-            changes.record(ObjectKind::Link, &eth);
+            container.set_up(&self.interface).await?;
+            changes.record(ObjectKind::Link, &self.interface);
         }
         if missing.address {
             self.add_address(container, link).await?;
             changes.record(ObjectKind::Address, self.address);
         }
         if missing.gateway_neighbor {
-            let (address, mac) = (self.network.gateway, naming::ROUTER_MAC);
-            container.set_neighbor(link, Neighbor::Address { address, mac }).await?;
+            let address = self.network.gateway;
+            container
+                .set_neighbor(link, Neighbor::Address { address, mac: naming::ROUTER_MAC })
+                .await?;
             changes.record(ObjectKind::Neighbor, address);
         }
         if !missing.routes.is_empty() {
-            missing.routes.iter().for_each(|(to, _)| changes.record(ObjectKind::Route, to));
+            for (to, _) in &missing.routes {
+                changes.record(ObjectKind::Route, to);
+            }
             container.set_routes(missing.routes).await?;
         }
         if missing.policy_route {
@@ -90,8 +101,11 @@ impl VethLink<'_> {
             container.set_policy_route(source, Some(self.via_gateway(link))).await?;
             changes.record(ObjectKind::PolicyRoute, source);
         }
-        if let Some(subnet) = self.network.ipv6.filter(|_| missing.ipv6) {
-            self.configure_ipv6(container, &eth, subnet).await?;
+
+        if missing.ipv6
+            && let Some(subnet) = self.network.ipv6
+        {
+            self.configure_ipv6(container, &self.interface, subnet).await?;
             for address in self.attachment.extra.iter().filter(|address| address.is_ipv6()) {
                 container.add_address_by_index(link, *address, 128, true).await?;
             }

@@ -11,6 +11,7 @@ use std::net::Ipv4Addr;
 use crate::naming::UPLINK_PREFIX;
 use crate::netfilter::batch::{Batch, Element, ElementData, Hook, IPV4_ADDR, VNI};
 use crate::netfilter::rule::Rule;
+use crate::rules::address_elements;
 use crate::uplink;
 
 /// Set of the other nodes' data-path addresses.
@@ -51,9 +52,11 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
         data_path.add_sets(batch);
         data_path.add_rules(batch);
     }
+
     batch.add_chain("forward", Some(FORWARD));
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
+
     // The host has routes to containers on node-local networks, but other machines may only reach them through published ports.
     let inbound = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
     batch.add_rule("forward", &inbound.ct_status_not_dnat().drop());
@@ -63,37 +66,50 @@ impl DataPath {
     fn add_sets(&self, batch: &mut Batch) {
         batch.add_set(NODES_SET, IPV4_ADDR, None);
         batch.add_set(UNENCRYPTED_VNIS_SET, VNI, None);
-        let node =
-            |address: &Ipv4Addr| -> Element { (address.octets().to_vec(), ElementData::None) };
-        batch.add_elements(NODES_SET, &self.nodes.iter().map(node).collect::<Vec<_>>());
-        let network =
-            |vni: &u32| -> Element { ((vni << 8).to_be_bytes().to_vec(), ElementData::None) };
-        batch.add_elements(
-            UNENCRYPTED_VNIS_SET,
-            &self.unencrypted_vnis.iter().map(network).collect::<Vec<_>>(),
-        );
+        batch.add_elements(NODES_SET, &address_elements(&self.nodes));
+
+        // The VNI occupies the upper 24 bits of a word in the VXLAN header.
+        let vnis: Vec<Element> = self
+            .unencrypted_vnis
+            .iter()
+            .map(|vni| ((vni << 8).to_be_bytes().to_vec(), ElementData::None))
+            .collect();
+        batch.add_elements(UNENCRYPTED_VNIS_SET, &vnis);
     }
 
     fn add_rules(&self, batch: &mut Batch) {
-        // Match only this node's VNIs, because other applications may share the VXLAN port.
-        let incoming = || Rule::new().udp_dport(self.unencrypted_port).daddr_is_not_unicast();
-        let local_vni = || incoming().load_vni().in_set(UNENCRYPTED_VNIS_SET);
-        batch.add_rule("guard", &local_vni().load_saddr().not_in_set(NODES_SET).drop());
+        batch.add_rule("guard", &self.incoming_frame().load_saddr().not_in_set(NODES_SET).drop());
         // Reverse path check: a frame with a node's address must arrive on the link that routes to that node.
-        batch.add_rule("guard", &local_vni().saddr_has_no_reverse_path().drop());
+        batch.add_rule("guard", &self.incoming_frame().saddr_has_no_reverse_path().drop());
         // Container traffic is masqueraded to its node's address, so accept frames only on the data-path address.
-        batch.add_rule("guard", &local_vni().daddr_is_not(self.address).drop());
+        batch.add_rule("guard", &self.incoming_frame().daddr_is_not(self.address).drop());
+
         // Frames that this host would forward to a node originate from containers or virtual machines.
-        let forwarded = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES_SET);
-        batch.add_rule("guard", &forwarded.load_saddr().not_in_set(NODES_SET).drop());
+        batch.add_rule("guard", &self.frame_to_node().load_saddr().not_in_set(NODES_SET).drop());
+
         // Encrypted networks authenticate their senders, but containers have no reason to reach that port.
         let from_container =
-            || Rule::new().iifname_prefix(UPLINK_PREFIX).udp_dport(self.encrypted_port);
-        batch.add_rule("guard", &from_container().daddr_is_not_unicast().drop());
-        batch.add_rule("guard", &from_container().load_daddr().in_set(NODES_SET).drop());
+            Rule::new().iifname_prefix(UPLINK_PREFIX).udp_dport(self.encrypted_port);
+        batch.add_rule("guard", &from_container.clone().daddr_is_not_unicast().drop());
+        batch.add_rule("guard", &from_container.load_daddr().in_set(NODES_SET).drop());
+
         // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket is spoofed.
         batch.add_chain("output-guard", Some(OUTPUT));
-        let spoofed = Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES_SET);
-        batch.add_rule("output-guard", &spoofed.sent_by_process().drop());
+        batch.add_rule("output-guard", &self.frame_to_node().sent_by_process().drop());
+    }
+
+    /// Matches VXLAN frames that this host receives for one of its unencrypted networks. Other
+    /// applications may share the VXLAN port, so frames with other VNIs do not match.
+    fn incoming_frame(&self) -> Rule {
+        Rule::new()
+            .udp_dport(self.unencrypted_port)
+            .daddr_is_not_unicast()
+            .load_vni()
+            .in_set(UNENCRYPTED_VNIS_SET)
+    }
+
+    /// Matches unencrypted VXLAN frames that are addressed to another node.
+    fn frame_to_node(&self) -> Rule {
+        Rule::new().udp_dport(self.unencrypted_port).load_daddr().in_set(NODES_SET)
     }
 }

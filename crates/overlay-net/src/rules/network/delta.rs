@@ -23,24 +23,25 @@ pub(super) struct SetDelta<T> {
 impl<'a> ServiceDelta<'a> {
     pub fn between(old: &'a Services, new: &'a Services) -> Self {
         let services: Vec<_> = differences(old, new).collect();
-        // Only backends of changed services can be added or removed. An unchanged service may still use the same backend.
-        let versions =
-            services.iter().flat_map(|(_, previous, current)| previous.iter().chain(current));
-        let affected: BTreeSet<_> =
-            versions.flat_map(|version| &version.addresses).copied().collect();
-        let backends = |services: &Services| -> BTreeSet<Ipv4Addr> {
-            let addresses = services.values().flat_map(|backends| &backends.addresses);
-            addresses.filter(|address| affected.contains(address)).copied().collect()
-        };
-        let backends = SetDelta::between(&backends(old), &backends(new));
+
+        // Only the backends of changed services can be added or removed. An unchanged service may
+        // use the same backend, so look for each of them in all services.
+        let mut affected = BTreeSet::new();
+        for (_, previous, current) in &services {
+            for backends in previous.iter().chain(current) {
+                affected.extend(backends.addresses.iter().copied());
+            }
+        }
+        let old_backends = backends_among(old, &affected);
+        let new_backends = backends_among(new, &affected);
+
         Self {
             services,
             timeouts: SetDelta::between(&idle_timeouts(old), &idle_timeouts(new)),
-            backends,
+            backends: SetDelta::between(&old_backends, &new_backends),
         }
     }
 
-    /// Returns the removed frontends.
     pub fn removed_frontends(&self) -> Vec<Frontend> {
         let removed = self.services.iter().filter(|(_, _, current)| current.is_none());
         removed.map(|(frontend, ..)| **frontend).collect()
@@ -54,11 +55,24 @@ impl<'a> ServiceDelta<'a> {
 
 impl<T: Copy + Ord> SetDelta<T> {
     pub fn between(old: &BTreeSet<T>, new: &BTreeSet<T>) -> Self {
-        let subtract = |left: &BTreeSet<T>, right| left.difference(right).copied().collect();
-        Self { removed: subtract(old, new), added: subtract(new, old) }
+        Self {
+            removed: old.difference(new).copied().collect(),
+            added: new.difference(old).copied().collect(),
+        }
     }
 }
 
+/// Returns those `candidates` that are a backend of at least one service.
+fn backends_among(services: &Services, candidates: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
+    services
+        .values()
+        .flat_map(|backends| &backends.addresses)
+        .filter(|address| candidates.contains(address))
+        .copied()
+        .collect()
+}
+
+/// Returns the idle timeouts that rules refer to. A service without backends only has reject rules.
 fn idle_timeouts(services: &Services) -> BTreeSet<u32> {
     let used = services.values().filter(|backends| !backends.addresses.is_empty());
     used.filter_map(|backends| backends.balance.idle_timeout_secs).collect()

@@ -15,6 +15,7 @@ use crate::naming::UPLINK_PEER;
 use crate::netfilter::batch::{Batch, CT_ZONE, ETHER_ADDR, Element, ElementData, Hook, IPV4_ADDR};
 use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
+use crate::rules::address_elements;
 
 /// Zone for connections from the host. Node zones are derived from their addresses and are always lower.
 pub(crate) const UPLINK_ZONE: u16 = u16::MAX;
@@ -53,21 +54,26 @@ pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) 
     batch.add_chain("zone", Some(ZONE_HOOK));
     batch.add_rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
     batch.add_rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES_MAP));
+
     batch.add_chain("mark", Some(MARK_HOOK));
     batch.add_rule("mark", &Rule::new().ct_direction_reply().mark_with_ct_zone());
     batch.add_chain("unmark", Some(UNMARK_HOOK));
     batch.add_rule("unmark", &Rule::new().clear_mark());
+
     // Reset mid-stream packets of connections that the entry node no longer tracks.
     let untracked = Rule::new().iifname(trunk).tcp_without_syn();
     batch.add_rule("prerouting", &untracked.reject_with_tcp_reset());
+
     batch.add_chain("forward", Some(FORWARD));
     let internal =
         Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL_SET);
     batch.add_rule("forward", &internal.reject());
+
     // The ingress network serves external clients only. Reject container-to-container connections.
     let from_container =
         Rule::new().ct_state_new().iifname_is_not(UPLINK_PEER).iifname_is_not(trunk);
     batch.add_rule("forward", &from_container.oifname_is_not(UPLINK_PEER).reject());
+
     add_proxy_rules(batch, node_address);
 }
 
@@ -83,18 +89,25 @@ pub(super) fn update(batch: &mut Batch, old: &NetworkRules, new: &NetworkRules) 
     if new.base.ingress_link.is_none() {
         return;
     }
-    let zone = |mac: &Mac, zone: &u16| -> Element {
-        (mac.to_vec(), ElementData::Value(zone.to_ne_bytes().to_vec()))
-    };
-    let changed = || differences(&old.zones, &new.zones);
-    let removed: Vec<_> =
-        changed().filter_map(|(mac, previous, _)| Some(zone(mac, previous?))).collect();
-    let added: Vec<_> =
-        changed().filter_map(|(mac, _, current)| Some(zone(mac, current?))).collect();
+
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
+    for (mac, previous, current) in differences(&old.zones, &new.zones) {
+        if let Some(zone) = previous {
+            removed.push(zone_element(mac, *zone));
+        }
+        if let Some(zone) = current {
+            added.push(zone_element(mac, *zone));
+        }
+    }
     batch.delete_elements(ZONES_MAP, &removed);
     batch.add_elements(ZONES_MAP, &added);
-    let element = |address: &Ipv4Addr| (address.octets().to_vec(), ElementData::None);
+
     let internal = SetDelta::between(&old.internal_containers, &new.internal_containers);
-    batch.delete_elements(INTERNAL_SET, &internal.removed.iter().map(element).collect::<Vec<_>>());
-    batch.add_elements(INTERNAL_SET, &internal.added.iter().map(element).collect::<Vec<_>>());
+    batch.delete_elements(INTERNAL_SET, &address_elements(&internal.removed));
+    batch.add_elements(INTERNAL_SET, &address_elements(&internal.added));
+}
+
+fn zone_element(mac: &Mac, zone: u16) -> Element {
+    (mac.to_vec(), ElementData::Value(zone.to_ne_bytes().to_vec()))
 }

@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use super::delta::{ServiceDelta, SetDelta};
+use super::delta::ServiceDelta;
 use super::{
     Backends, FORWARD, Frontend, HAIRPIN_SET, NetworkRules, POSTROUTING, PREROUTING, VIPS_MAP,
     add_mss_clamp_chain, timeout_name,
@@ -23,21 +23,26 @@ const GUARD_HOOK: Hook =
 pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
     let Some(subnet) = new.base.ipv6 else { return };
     let node_address = new.base.node_address;
+
     batch.with_ipv6_table(|batch| {
         batch.reset_table();
         batch.add_set(VIPS_MAP, IPV6_ADDR, Some(VERDICT));
         batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
         add_mss_clamp_chain(batch);
+
         if new.base.isolated_range.is_some() {
             // IPv6 does not use the uplink, so all forwarded packets are between containers.
             batch.add_chain("isolate", Some(FORWARD));
             batch.add_rule("isolate", &Rule::new().reject6());
         }
+
         batch.add_chain("guard", Some(GUARD_HOOK));
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
         batch.add_rule("guard", &container.saddr_has_no_reverse_path().drop());
+
         batch.add_chain("prerouting", Some(PREROUTING));
         batch.add_rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS_MAP));
+
         batch.add_chain("postrouting", Some(POSTROUTING));
         let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN_SET);
         batch.add_rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
@@ -48,27 +53,35 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
 pub(super) fn update(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'_>) {
     batch.with_ipv6_table(|batch| {
         update_services(batch, subnet, delta);
-        let pair = |address: &Ipv4Addr| -> Element {
-            let octets = subnet.derive_address(*address).octets();
-            ([octets, octets].concat(), ElementData::None)
-        };
-        let SetDelta { removed, added } = &delta.backends;
-        batch.delete_elements(HAIRPIN_SET, &removed.iter().map(pair).collect::<Vec<_>>());
-        batch.add_elements(HAIRPIN_SET, &added.iter().map(pair).collect::<Vec<_>>());
+        batch.delete_elements(HAIRPIN_SET, &hairpin_elements(subnet, &delta.backends.removed));
+        batch.add_elements(HAIRPIN_SET, &hairpin_elements(subnet, &delta.backends.added));
     });
 }
 
+/// IPv6 equivalent of [`super::hairpin_elements`].
+fn hairpin_elements(subnet: Ipv6Subnet, backends: &[Ipv4Addr]) -> Vec<Element> {
+    backends
+        .iter()
+        .map(|backend| (subnet.derive_address(*backend).octets().repeat(2), ElementData::None))
+        .collect()
+}
+
+/// IPv6 equivalent of [`super::update_services`]. Published ports do not support IPv6, so only
+/// virtual IPs have chains.
 fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'_>) {
-    let (removed, added) = (vips(delta.removed_frontends()), vips(delta.added_frontends()));
-    delta.timeouts.added.iter().for_each(|idle| batch.add_timeout(&timeout_name(*idle), *idle));
-    let element = |(vip, frontend): &(Ipv4Addr, Frontend)| -> Element {
-        (subnet.derive_address(*vip).octets().to_vec(), ElementData::Jump(frontend.chain_name()))
-    };
-    batch.delete_elements(VIPS_MAP, &removed.iter().map(element).collect::<Vec<_>>());
-    for (_, frontend) in &removed {
-        batch.flush_chain(&frontend.chain_name());
-        batch.delete_chain(&frontend.chain_name());
+    for &idle in &delta.timeouts.added {
+        batch.add_timeout(&timeout_name(idle), idle);
     }
+
+    let removed = delta.removed_frontends();
+    batch.delete_elements(VIPS_MAP, &vip_elements(subnet, &removed));
+    for frontend in &removed {
+        if let Frontend::Vip(_) = frontend {
+            batch.flush_chain(&frontend.chain_name());
+            batch.delete_chain(&frontend.chain_name());
+        }
+    }
+
     for (frontend, previous, current) in &delta.services {
         let (Frontend::Vip(_), Some(backends)) = (frontend, current) else { continue };
         let chain = frontend.chain_name();
@@ -78,17 +91,23 @@ fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'
         }
         add_rules(backends, subnet, batch, &chain);
     }
-    batch.add_elements(VIPS_MAP, &added.iter().map(element).collect::<Vec<_>>());
-    delta.timeouts.removed.iter().for_each(|idle| batch.delete_timeout(&timeout_name(*idle)));
+    batch.add_elements(VIPS_MAP, &vip_elements(subnet, &delta.added_frontends()));
+
+    for &idle in &delta.timeouts.removed {
+        batch.delete_timeout(&timeout_name(idle));
+    }
 }
 
-/// Returns the VIP frontends. Published ports do not support IPv6.
-fn vips(frontends: Vec<Frontend>) -> Vec<(Ipv4Addr, Frontend)> {
-    let vip = |frontend: Frontend| match frontend {
-        Frontend::Vip(address) => Some((address, frontend)),
-        Frontend::Port(..) => None,
-    };
-    frontends.into_iter().filter_map(vip).collect()
+/// Returns the map elements of those `frontends` that are virtual IPs.
+fn vip_elements(subnet: Ipv6Subnet, frontends: &[Frontend]) -> Vec<Element> {
+    let mut elements = Vec::new();
+    for frontend in frontends {
+        if let Frontend::Vip(address) = frontend {
+            let key = subnet.derive_address(*address).octets().to_vec();
+            elements.push((key, ElementData::Jump(frontend.chain_name())));
+        }
+    }
+    elements
 }
 
 /// IPv6 equivalent of [`Backends::add_rules`].
@@ -99,15 +118,20 @@ fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: 
         batch.add_rule(chain, &Rule::new().reject6());
         return;
     }
+
     batch.add_rule(chain, &Rule::new().tcp_without_syn().reject6_with_tcp_reset());
     if let Some(idle) = backends.balance.idle_timeout_secs {
         batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
     }
+
     if let [backend] = addresses.as_slice() {
-        return batch.add_rule(chain, &Rule::new().dnat6_to(subnet.derive_address(*backend)));
+        batch.add_rule(chain, &Rule::new().dnat6_to(subnet.derive_address(*backend)));
+        return;
     }
-    let octets = addresses.iter().map(|address| subnet.derive_address(*address).octets().to_vec());
-    let map = batch.add_indexed_map_with_type(IPV6_ADDR, &octets.collect::<Vec<_>>());
+
+    let ipv6_addresses: Vec<_> =
+        addresses.iter().map(|address| subnet.derive_address(*address).octets().to_vec()).collect();
+    let map = batch.add_indexed_map_with_type(IPV6_ADDR, &ipv6_addresses);
     let selected = match backends.balance.policy {
         BalancePolicy::RoundRobin => Rule::new().select_round_robin(addresses.len()),
         BalancePolicy::Random => Rule::new().select_random(addresses.len()),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use libc::c_int;
 
-use super::{find, find_u32};
+use super::find_u32;
 use crate::netfilter::filter::{ByteRange, Condition, Field, Operand, Rule, Verdict, extension};
 use crate::netfilter::inventory::string_attribute;
 use crate::netfilter::uapi::*;
-use crate::netlink::message::attributes;
+use crate::netlink::message::{attributes, find_attribute};
 
 /// The elements of each set, sorted by key.
 pub(super) type Sets = BTreeMap<String, Vec<Element>>;
@@ -27,7 +27,7 @@ impl Element {
         Some(Self {
             key: value(element, NFTA_SET_ELEM_KEY)?,
             is_interval_end: flags & NFT_SET_ELEM_INTERVAL_END != 0,
-            verdict: find(element, NFTA_SET_ELEM_DATA).and_then(parse_verdict),
+            verdict: find_attribute(element, NFTA_SET_ELEM_DATA).and_then(parse_verdict),
         })
     }
 }
@@ -40,11 +40,14 @@ pub(super) fn set_names(rule: &[u8]) -> Vec<String> {
 
 /// Converts a rule. A verdict map becomes one rule per element.
 pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
-    let handle = find(rule, NFTA_RULE_HANDLE).and_then(|handle| handle.try_into().ok());
+    let handle = find_attribute(rule, NFTA_RULE_HANDLE).and_then(|handle| handle.try_into().ok());
     let handle = handle.map_or(0, u64::from_be_bytes);
-    let (mut conditions, mut verdict) = (Vec::new(), None);
+
+    let mut conditions = Vec::new();
+    let mut verdict = None;
     // The value in the first register, if it is a known field. Other registers hold parts of concatenations.
     let mut loaded: Option<Operand> = None;
+
     for (name, data) in expressions(rule) {
         match name.as_str() {
             "meta" | "payload" | "ct" => loaded = load(&name, data),
@@ -57,7 +60,9 @@ pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
             }
             "lookup" => conditions.push(condition(&loaded.take(), lookup(data, sets))),
             "match" => conditions.extend(extension_conditions(data)),
-            "immediate" => verdict = find(data, NFTA_IMMEDIATE_DATA).and_then(parse_verdict),
+            "immediate" => {
+                verdict = find_attribute(data, NFTA_IMMEDIATE_DATA).and_then(parse_verdict)
+            }
             "reject" => verdict = Some(Verdict::Drop),
             "target" if string_attribute(data, NFTA_TARGET_NAME).as_deref() == Some("REJECT") => {
                 verdict = Some(Verdict::Drop);
@@ -69,21 +74,24 @@ pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
             }
         }
     }
+
     vec![Rule { handle, conditions, verdict }]
 }
 
 /// Iterates over the names and attributes of a rule's expressions.
 fn expressions(rule: &[u8]) -> impl Iterator<Item = (String, &[u8])> {
-    attributes(find(rule, NFTA_RULE_EXPRESSIONS).unwrap_or_default()).map(|(_, expression)| {
-        let name = string_attribute(expression, NFTA_EXPR_NAME).unwrap_or_default();
-        (name, find(expression, NFTA_EXPR_DATA).unwrap_or_default())
-    })
+    attributes(find_attribute(rule, NFTA_RULE_EXPRESSIONS).unwrap_or_default()).map(
+        |(_, expression)| {
+            let name = string_attribute(expression, NFTA_EXPR_NAME).unwrap_or_default();
+            (name, find_attribute(expression, NFTA_EXPR_DATA).unwrap_or_default())
+        },
+    )
 }
 
+/// Returns the field that a `meta`, `ct` or `payload` expression loads into the first register.
 fn load(expression: &str, data: &[u8]) -> Option<Operand> {
-    let number = |kind| find_u32(data, kind).map(|number| number as c_int);
     let field = match expression {
-        "meta" => match number(NFTA_META_KEY)? {
+        "meta" => match find_int(data, NFTA_META_KEY)? {
             libc::NFT_META_NFPROTO => Field::Family,
             libc::NFT_META_L4PROTO => Field::Protocol,
             libc::NFT_META_IIFNAME => Field::InputName,
@@ -92,12 +100,12 @@ fn load(expression: &str, data: &[u8]) -> Option<Operand> {
             libc::NFT_META_OIF => Field::OutputIndex,
             _ => return None,
         },
-        "ct" => match number(NFTA_CT_KEY)? {
+        "ct" => match find_int(data, NFTA_CT_KEY)? {
             libc::NFT_CT_STATE => Field::State,
             libc::NFT_CT_STATUS => Field::Status,
             _ => return None,
         },
-        _ => match (number(NFTA_PAYLOAD_BASE)?, number(NFTA_PAYLOAD_OFFSET)?) {
+        _ => match (find_int(data, NFTA_PAYLOAD_BASE)?, find_int(data, NFTA_PAYLOAD_OFFSET)?) {
             (libc::NFT_PAYLOAD_NETWORK_HEADER, 9) => Field::Protocol,
             (libc::NFT_PAYLOAD_NETWORK_HEADER, 12) => Field::SourceAddress,
             (libc::NFT_PAYLOAD_NETWORK_HEADER, 16) => Field::DestinationAddress,
@@ -106,10 +114,12 @@ fn load(expression: &str, data: &[u8]) -> Option<Operand> {
             _ => return None,
         },
     };
+
     // The three expressions use the same attribute number for the destination register.
-    (number(NFTA_META_DREG)? == libc::NFT_REG_1).then_some(Operand { field, mask: None })
+    (find_int(data, NFTA_META_DREG)? == libc::NFT_REG_1).then_some(Operand { field, mask: None })
 }
 
+/// Applies a `bitwise` expression. Returns `None` unless it is the operand's only mask.
 fn apply_mask(operand: Operand, data: &[u8]) -> Option<Operand> {
     let has_xor = value(data, NFTA_BITWISE_XOR)?.iter().any(|byte| *byte != 0);
     let mask = Some(value(data, NFTA_BITWISE_MASK)?);
@@ -130,8 +140,10 @@ fn condition(operand: &Option<Operand>, test: Option<Test>) -> Condition {
 
 fn compare(data: &[u8]) -> Option<Test> {
     let value = value(data, NFTA_CMP_DATA)?;
-    let (min, max) = (vec![0; value.len()], vec![u8::MAX; value.len()]);
-    let (range, is_inverted) = match find_u32(data, NFTA_CMP_OP)? as c_int {
+    let min = vec![0; value.len()];
+    let max = vec![u8::MAX; value.len()];
+
+    let (range, is_inverted) = match find_int(data, NFTA_CMP_OP)? {
         libc::NFT_CMP_EQ => (value.clone()..=value, false),
         libc::NFT_CMP_NEQ => (value.clone()..=value, true),
         libc::NFT_CMP_LTE => (min..=value, false),
@@ -158,20 +170,25 @@ fn find_set<'a>(lookup: &[u8], sets: &'a Sets) -> Option<&'a [Element]> {
     sets.get(&string_attribute(lookup, NFTA_LOOKUP_SET)?).map(Vec::as_slice)
 }
 
+/// Returns one rule per element of `map`. An unknown map may accept any packet.
 fn expand_verdict_map(
     prefix: &Rule,
     operand: &Option<Operand>,
     map: Option<&[Element]>,
 ) -> Vec<Rule> {
-    let rule = |test, verdict| {
-        let mut rule = Rule { verdict, ..prefix.clone() };
-        rule.conditions.push(condition(operand, test));
-        rule
+    let Some(map) = map else {
+        let mut rule = Rule { verdict: Some(Verdict::Accept), ..prefix.clone() };
+        rule.conditions.push(Condition::Unknown);
+        return vec![rule];
     };
-    let Some(map) = map else { return vec![rule(None, Some(Verdict::Accept))] };
-    set_ranges(map)
-        .map(|(range, element)| rule(Some((vec![range], false)), element.verdict.clone()))
-        .collect()
+
+    let mut rules = Vec::new();
+    for (range, element) in set_ranges(map) {
+        let mut rule = Rule { verdict: element.verdict.clone(), ..prefix.clone() };
+        rule.conditions.push(condition(operand, Some((vec![range], false))));
+        rules.push(rule);
+    }
+    rules
 }
 
 /// Iterates over the values or intervals of a set, each with its first element.
@@ -179,10 +196,13 @@ fn set_ranges(elements: &[Element]) -> impl Iterator<Item = (ByteRange, &Element
     let has_intervals = elements.iter().any(|element| element.is_interval_end);
     let starts = elements.iter().enumerate().filter(|(_, element)| !element.is_interval_end);
     starts.map(move |(index, start)| {
-        let last = match elements.get(index + 1) {
-            _ if !has_intervals => start.key.clone(),
-            Some(end) => predecessor(end.key.clone()),
-            None => vec![u8::MAX; start.key.len()],
+        let last = if !has_intervals {
+            start.key.clone()
+        } else if let Some(end) = elements.get(index + 1) {
+            predecessor(end.key.clone())
+        } else {
+            // An interval that extends to the maximum has no end element.
+            vec![u8::MAX; start.key.len()]
         };
         (start.key.clone()..=last, start)
     })
@@ -202,24 +222,28 @@ fn predecessor(mut number: Vec<u8>) -> Vec<u8> {
 fn extension_conditions(data: &[u8]) -> Vec<Condition> {
     let name = string_attribute(data, NFTA_MATCH_NAME).unwrap_or_default();
     let revision = find_u32(data, NFTA_MATCH_REV).unwrap_or(0);
-    let info = find(data, NFTA_MATCH_INFO).unwrap_or_default();
+    let info = find_attribute(data, NFTA_MATCH_INFO).unwrap_or_default();
     extension::conditions(name.as_bytes(), revision, info)
 }
 
 fn parse_verdict(data: &[u8]) -> Option<Verdict> {
-    let verdict = find(data, NFTA_DATA_VERDICT)?;
-    let chain = || string_attribute(verdict, NFTA_VERDICT_CHAIN);
-    match find_u32(verdict, NFTA_VERDICT_CODE)? as c_int {
+    let verdict = find_attribute(data, NFTA_DATA_VERDICT)?;
+    match find_int(verdict, NFTA_VERDICT_CODE)? {
         libc::NF_ACCEPT => Some(Verdict::Accept),
         libc::NF_DROP => Some(Verdict::Drop),
         libc::NFT_RETURN => Some(Verdict::Return),
-        libc::NFT_JUMP => chain().map(Verdict::Jump),
-        libc::NFT_GOTO => chain().map(Verdict::Goto),
+        libc::NFT_JUMP => string_attribute(verdict, NFTA_VERDICT_CHAIN).map(Verdict::Jump),
+        libc::NFT_GOTO => string_attribute(verdict, NFTA_VERDICT_CHAIN).map(Verdict::Goto),
         _ => None,
     }
 }
 
+/// Returns a numeric attribute as the type of the constants in `libc`.
+fn find_int(bytes: &[u8], kind: u16) -> Option<c_int> {
+    find_u32(bytes, kind).map(|number| number as c_int)
+}
+
 /// Returns the constant in the data attribute `kind`.
 fn value(bytes: &[u8], kind: u16) -> Option<Vec<u8>> {
-    find(find(bytes, kind)?, NFTA_DATA_VALUE).map(<[u8]>::to_vec)
+    find_attribute(find_attribute(bytes, kind)?, NFTA_DATA_VALUE).map(<[u8]>::to_vec)
 }
