@@ -61,7 +61,7 @@ async fn main() {
 async fn open_containers(dir: &Path, engine: &Engine, cancel: &CancellationToken) -> Containers {
     let config = SandboxesConfig {
         open_net: Box::new(|| {
-            Box::pin(async { Err("networking is not available in this benchmark".to_owned()) })
+            Box::pin(async { Err("networking is not available in this benchmark".into()) })
         }),
         dns: DnsProcessConfig { command: Vec::new(), dir: dir.to_owned() },
         was_net_opened: false,

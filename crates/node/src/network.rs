@@ -56,7 +56,7 @@ impl NodeNetwork {
                 opening
                     .await
                     .map_err(|error| error.to_string())?
-                    .map_err(|error| format!("{error:#}"))
+                    .map_err(|error| format!("{error:#}").into())
             })
         });
         let config = SandboxesConfig {

@@ -36,8 +36,9 @@ impl Allocator {
         sandbox_id: &str,
         request: AddressRequest,
     ) -> Result<Ipv4Addr> {
-        let allocated = self.0.get(&network.id).into_iter().flat_map(BTreeMap::values);
-        let allocated: HashSet<&Ipv4Addr> = allocated.collect();
+        let allocated: HashSet<&Ipv4Addr> =
+            self.0.get(&network.id).into_iter().flat_map(BTreeMap::values).collect();
+
         let address = match (request, self.get(&network.id, sandbox_id)) {
             (AddressRequest::Static(address), current) if current != Some(address) => {
                 network.validate_static_address(address)?;
@@ -52,6 +53,7 @@ impl Allocator {
                 .find(|address| !allocated.contains(address))
                 .ok_or_else(|| SandboxError::AddressesExhausted(network.name.clone()))?,
         };
+
         self.insert(&network.id, sandbox_id, address);
         Ok(address)
     }

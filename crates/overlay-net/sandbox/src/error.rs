@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use swarm_overlay_net::{NetError, PortHolder};
 
+use crate::sandboxes::OpenNetError;
+
 /// Error returned by operations on sandboxes and node-local networks.
 #[derive(Debug, thiserror::Error)]
 pub enum SandboxError {
@@ -19,7 +21,7 @@ pub enum SandboxError {
     PortInUse { address: SocketAddr, protocol: &'static str },
     /// The node's data plane could not be opened.
     #[error("node networking is unavailable: {0}")]
-    NetUnavailable(String),
+    NetUnavailable(OpenNetError),
     #[error("failed to configure container DNS: {0}")]
     Dns(#[source] std::io::Error),
     /// The request is invalid.

@@ -17,7 +17,9 @@ mod sandboxes;
 
 pub use allocator::AddressRequest;
 pub use error::SandboxError;
-pub use sandboxes::{InstanceSpec, NetOpener, ResolverConfig, Sandboxes, SandboxesConfig};
+pub use sandboxes::{
+    InstanceSpec, NetOpener, OpenNetError, ResolverConfig, Sandboxes, SandboxesConfig,
+};
 pub use swarm_dns::resolv_conf::DnsOverrides;
 pub use swarm_dns::supervisor::DnsProcessConfig;
 pub use swarm_overlay_net::{PortRange, SandboxConfig};

@@ -18,7 +18,7 @@ pub use swarm_overlay_net::Ipv6Subnet;
 use swarm_overlay_net::{LanOptions, NODE_LOCAL_PREFIX, NetworkTable, UplinkOptions};
 
 pub use self::bridge::BridgeOptions;
-pub use self::defaults::{AddressPool, NetworkDefaults};
+pub use self::defaults::{AddressPool, NetworkDefaults, ParseAddressPoolError};
 pub use self::lan::ExtraSubnet;
 use crate::error::{Result, SandboxError};
 
@@ -116,26 +116,32 @@ impl Network {
     /// Returns the addresses that have external connectivity but cannot communicate with any container on the network.
     /// Only the default network has such a range, which is the upper half of its subnet.
     pub fn isolated_range(&self) -> Option<Ipv4Net> {
-        let upper_half = self.subnet.subnets(self.subnet.prefix_len() + 1).ok()?.last();
-        upper_half.filter(|_| self.is_default())
+        if !self.is_default() {
+            return None;
+        }
+        self.subnet.subnets(self.subnet.prefix_len() + 1).ok()?.last()
     }
 
     /// Returns the addresses for dynamic allocation, either inside or outside the isolated range.
     pub(crate) fn pool(&self, isolated: bool) -> impl Iterator<Item = Ipv4Addr> {
         let isolated_range = self.isolated_range();
-        let range = if isolated { isolated_range } else { self.range.or(Some(self.subnet)) };
-        // As in Docker, the first and last addresses of an allocation range are usable.
-        let addresses = move |range: Ipv4Net| {
+        let primary_range =
+            if isolated { isolated_range } else { Some(self.range.unwrap_or(self.subnet)) };
+        let extra_ranges =
+            self.extra_subnets.iter().map(|extra| extra.range.unwrap_or(extra.subnet));
+
+        let candidates = primary_range.into_iter().chain(extra_ranges).flat_map(move |range| {
             if isolated {
                 range.hosts()
             } else {
+                // As in Docker, the first and last addresses of an allocation range are usable.
                 Ipv4AddrRange::new(range.network(), range.broadcast())
             }
-        };
-        let extras = self.extra_subnets.iter().map(|extra| extra.range.unwrap_or(extra.subnet));
-        range.into_iter().chain(extras).flat_map(addresses).filter(move |address| {
-            self.is_assignable(*address)
-                && isolated_range.is_some_and(|range| range.contains(address)) == isolated
+        });
+
+        candidates.filter(move |address| {
+            let is_in_isolated_range = isolated_range.is_some_and(|range| range.contains(address));
+            self.is_assignable(*address) && is_in_isolated_range == isolated
         })
     }
 
@@ -150,17 +156,22 @@ impl Network {
 
     /// Validates that `address` can be assigned to a container on this network.
     pub fn validate_static_address(&self, address: Ipv4Addr) -> Result<()> {
-        if !self.subnet_of(address).0.contains(&address) {
+        let (subnet, _) = self.subnet_of(address);
+        if !subnet.contains(&address) {
             let message =
                 format!("no configured subnet or ip range contain the IP address {address}");
             return Err(SandboxError::Invalid(message));
         }
-        if let Some(range) = self.isolated_range().filter(|range| range.contains(&address)) {
+
+        if let Some(range) = self.isolated_range()
+            && range.contains(&address)
+        {
             let name = &self.name;
             return Err(SandboxError::Invalid(format!(
                 "invalid address {address}: range {range} of network {name} is reserved for tasks"
             )));
         }
+
         if self.is_assignable(address) { Ok(()) } else { Err(SandboxError::AddressInUse) }
     }
 
@@ -171,12 +182,21 @@ impl Network {
 
     /// Returns Docker's name for the host interface. The name `docker0` is left to a Docker Engine on the same host.
     fn host_interface_name(&self) -> Option<String> {
-        let short_id = self.id.get(..SHORT_ID_LEN).filter(|_| !self.is_default());
-        self.bridge.name.clone().or_else(|| short_id.map(|id| format!("br-{id}")))
+        if let Some(name) = &self.bridge.name {
+            return Some(name.clone());
+        }
+        if self.is_default() {
+            return None;
+        }
+        let short_id = self.id.get(..SHORT_ID_LEN)?;
+        Some(format!("br-{short_id}"))
     }
 
     /// Returns the data plane configuration for this network.
     pub(crate) fn table(&self) -> NetworkTable {
+        let isolated_range =
+            if self.bridge.is_isolated { Some(self.subnet) } else { self.isolated_range() };
+
         NetworkTable {
             id: self.data_plane_id(),
             name: self.name.clone(),
@@ -189,11 +209,7 @@ impl Network {
             mtu: self.bridge.mtu,
             internal: self.is_internal,
             host_reachable: self.is_reachable,
-            isolated_range: self
-                .bridge
-                .is_isolated
-                .then_some(self.subnet)
-                .or(self.isolated_range()),
+            isolated_range,
             uplink: UplinkOptions {
                 alt_name: self.host_interface_name(),
                 mtu: self.bridge.mtu,

@@ -20,7 +20,9 @@ impl RepairCounters {
             Ok(changes) => {
                 let details = summarize_changes(changes);
                 tracing::warn!("repaired external change: {location}: {details}");
-                changes.iter().for_each(|change| self.increment(change.kind.name()));
+                for change in changes {
+                    self.increment(change.kind.name());
+                }
             }
             Err(error) => tracing::warn!("failed to repair {location}; retrying: {error}"),
         }

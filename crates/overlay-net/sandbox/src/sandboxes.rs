@@ -27,8 +27,12 @@ use crate::network::NetworkDefaults;
 use crate::network::store::NetworkStore;
 use crate::repair_counters::RepairCounters;
 
-/// Callback that opens the node's data plane. The error is a user-facing message.
-pub type NetOpener = Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, String>> + Send + Sync>;
+/// Callback that opens the node's data plane.
+pub type NetOpener =
+    Box<dyn Fn() -> BoxFuture<'static, Result<NodeNet, OpenNetError>> + Send + Sync>;
+
+/// Error of a [`NetOpener`]. Users see its message, but not its sources.
+pub type OpenNetError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Dependencies and configuration for [`Sandboxes`].
 pub struct SandboxesConfig {
@@ -95,6 +99,7 @@ impl Sandboxes {
             host_resolv_conf,
             repairs: RepairCounters::default(),
         };
+
         let sandboxes = Self { inner: Arc::new(inner) };
         if let Err(error) = sandboxes.prepare_default_network().await {
             tracing::warn!(%error, "failed to create the default network");
@@ -109,22 +114,27 @@ impl Sandboxes {
 
     /// Returns the node's data plane. The first call opens it and restores the addresses of the existing sandboxes.
     pub async fn net(&self) -> Result<&NodeNet> {
-        let open = || async {
-            let net = (self.inner.open_net)().await.map_err(SandboxError::NetUnavailable)?;
-            for (id, attachment) in net.attachments().await {
-                if let Some(network_id) = attachment.network_id.strip_prefix(NODE_LOCAL_PREFIX)
-                    && let IpAddr::V4(address) = attachment.address
-                {
-                    self.inner.allocator.lock().insert(network_id, &id, address);
-                }
+        self.inner.net.get_or_try_init(|| self.open_net()).await
+    }
+
+    async fn open_net(&self) -> Result<NodeNet> {
+        let net = (self.inner.open_net)().await.map_err(SandboxError::NetUnavailable)?;
+
+        for (id, attachment) in net.attachments().await {
+            if let Some(network_id) = attachment.network_id.strip_prefix(NODE_LOCAL_PREFIX)
+                && let IpAddr::V4(address) = attachment.address
+            {
+                self.inner.allocator.lock().insert(network_id, &id, address);
             }
-            if let Err(error) = self.update_default_network(&net).await {
-                tracing::warn!(%error, "failed to change the subnet of the default network");
-            }
-            self.inner.net_opened.notify_one();
-            Ok(net)
-        };
-        self.inner.net.get_or_try_init(open).await
+        }
+
+        // The restored addresses show whether containers still use the default network.
+        if let Err(error) = self.update_default_network(&net).await {
+            tracing::warn!(%error, "failed to change the subnet of the default network");
+        }
+
+        self.inner.net_opened.notify_one();
+        Ok(net)
     }
 
     /// Announces a sandbox that is likely to be created soon. Does not open the data plane.
@@ -150,6 +160,7 @@ impl Sandboxes {
     pub async fn remove(&self, id: &str) -> Result<()> {
         self.stop_workers(id).await;
         self.net().await?.delete_sandbox(id).await?;
+
         // Release the addresses last, so that traffic for their next owner cannot reach this container.
         self.inner.allocator.lock().release(id, None);
         Ok(())
@@ -161,6 +172,7 @@ impl Sandboxes {
         self.remove_unused_instances().await?;
         self.release_parents().await?;
         self.deactivate_default_network().await?;
+
         if self.net().await?.sandbox_ids().await.is_empty() {
             self.stop_dns_server().await?;
         }

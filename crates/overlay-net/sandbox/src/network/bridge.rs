@@ -1,7 +1,7 @@
 //! Options of Docker's bridge driver.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{AddrParseError, IpAddr};
 
 use serde::{Deserialize, Serialize};
 use swarm_overlay_net::{Egress, MTU_RANGE, is_valid_link_name};
@@ -28,6 +28,21 @@ pub struct BridgeOptions {
     pub interface_prefix: Option<String>,
 }
 
+/// The reason why the value of a driver option is rejected.
+#[derive(Debug, thiserror::Error)]
+enum OptionError {
+    #[error("invalid interface name")]
+    InterfaceName,
+    #[error("invalid IP address")]
+    Address(#[from] AddrParseError),
+    #[error("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end())]
+    Mtu,
+    #[error("expected true or false")]
+    Boolean,
+    #[error("not supported by this daemon")]
+    Unsupported,
+}
+
 impl BridgeOptions {
     /// Parses driver options. As in Docker, unknown keys are ignored.
     pub fn parse(options: &BTreeMap<String, String>) -> Result<Self> {
@@ -41,37 +56,32 @@ impl BridgeOptions {
         Ok(bridge)
     }
 
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let link_name = |full_name: &str| match value {
-            "" => Ok(None),
-            _ if is_valid_link_name(full_name) => Ok(Some(value.to_owned())),
-            _ => Err("invalid interface name"),
-        };
-        let unsupported = || Err("not supported by this daemon".to_owned());
+    /// Applies one option. `name` is its key without the prefix `com.docker.network.`.
+    fn set(&mut self, name: &str, value: &str) -> Result<(), OptionError> {
         match name {
             "driver.mtu" => self.mtu = parse_mtu(value)?,
-            "bridge.name" => self.name = link_name(value)?,
-            "container_iface_prefix" => self.interface_prefix = link_name(&format!("{value}0"))?,
+            "bridge.name" => self.name = parse_link_name(value, "")?,
+            // Interfaces are numbered, so the prefix must leave space for a digit.
+            "container_iface_prefix" => self.interface_prefix = parse_link_name(value, "0")?,
             "bridge.enable_icc" => self.is_isolated = !parse_bool(value)?,
             "bridge.enable_ip_masquerade" if !parse_bool(value)? => self.egress = Egress::Routed,
             "bridge.host_binding_ipv4" => {
-                let address: IpAddr = value.parse().map_err(|_| "invalid IP address")?;
+                let address: IpAddr = value.parse()?;
                 self.host_binding = Some(address).filter(|address| !address.is_unspecified());
             }
             // Keys are sorted, so disabled masquerading has already been recorded.
             "host_ipv4" if self.egress != Egress::Routed => {
-                let address: Ipv4Addr = value.parse().map_err(|_| "invalid IP address")?;
-                self.egress = Egress::Snat(address);
+                self.egress = Egress::Snat(value.parse()?)
             }
             // An internal network has no link to the host, so it is always isolated.
             "bridge.gateway_mode_ipv4" | "bridge.gateway_mode_ipv6"
                 if !matches!(value, "nat" | "isolated") =>
             {
-                return unsupported();
+                return Err(OptionError::Unsupported);
             }
-            "bridge.inhibit_ipv4" if parse_bool(value)? => return unsupported(),
+            "bridge.inhibit_ipv4" if parse_bool(value)? => return Err(OptionError::Unsupported),
             "bridge.trusted_host_interfaces" | "host_ipv6" if !value.is_empty() => {
-                return unsupported();
+                return Err(OptionError::Unsupported);
             }
             _ => {}
         }
@@ -79,26 +89,40 @@ impl BridgeOptions {
     }
 }
 
+/// Parses a value that must form an interface name together with `suffix`. An empty value selects
+/// the default.
+fn parse_link_name(value: &str, suffix: &str) -> Result<Option<String>, OptionError> {
+    if value.is_empty() {
+        return Ok(None);
+    }
+    if !is_valid_link_name(&format!("{value}{suffix}")) {
+        return Err(OptionError::InterfaceName);
+    }
+    Ok(Some(value.to_owned()))
+}
+
 /// Parses an MTU. 0 selects the default.
-fn parse_mtu(value: &str) -> Result<Option<u32>, String> {
+fn parse_mtu(value: &str) -> Result<Option<u32>, OptionError> {
     match value.parse() {
         Ok(0) => Ok(None),
         Ok(mtu) if MTU_RANGE.contains(&mtu) => Ok(Some(mtu)),
-        _ => Err(format!("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end())),
+        _ => Err(OptionError::Mtu),
     }
 }
 
 /// Parses a boolean in Go's syntax.
-fn parse_bool(value: &str) -> Result<bool, &'static str> {
+fn parse_bool(value: &str) -> Result<bool, OptionError> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("expected true or false"),
+        _ => Err(OptionError::Boolean),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     fn parse(options: &[(&str, &str)]) -> Result<BridgeOptions> {

@@ -51,8 +51,9 @@ impl NetworkDefaults {
             gateway: self.bridge_address.map(|address| address.addr()),
             ..NetworkOptions::default()
         };
-        let mtu = self.bridge_mtu.map(|mtu| (MTU_OPTION.to_owned(), mtu.to_string()));
-        options.request.options.extend(mtu);
+        if let Some(mtu) = self.bridge_mtu {
+            options.request.options.insert(MTU_OPTION.to_owned(), mtu.to_string());
+        }
         options
     }
 }
@@ -71,23 +72,32 @@ impl AddressPool {
     }
 }
 
+/// The text of an [`AddressPool`] is malformed, or its subnets are too small for a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected base=IPV4_CIDR,size=LENGTH (at most {MAX_PREFIX_LEN})")]
+pub struct ParseAddressPoolError;
+
 impl FromStr for AddressPool {
-    type Err = String;
+    type Err = ParseAddressPoolError;
 
     /// Parses `base=CIDR,size=LENGTH`.
-    fn from_str(text: &str) -> Result<Self, String> {
-        let field = |key: &str| text.split(',').find_map(|field| field.strip_prefix(key));
-        let parse = || {
-            let (base, size): (Ipv4Net, u8) =
-                (field("base=")?.parse().ok()?, field("size=")?.parse().ok()?);
-            // A size that exceeds the base yields the base itself.
-            let size = size.max(base.prefix_len());
-            (size <= MAX_PREFIX_LEN).then(|| Self { base: base.trunc(), size })
-        };
-        parse().ok_or_else(|| {
-            format!("expected base=IPV4_CIDR,size=LENGTH (at most {MAX_PREFIX_LEN})")
-        })
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let base: Ipv4Net = parse_field(text, "base=").ok_or(ParseAddressPoolError)?;
+        let size: u8 = parse_field(text, "size=").ok_or(ParseAddressPoolError)?;
+
+        // If the subnets would be larger than the base, the base is the only subnet.
+        let size = size.max(base.prefix_len());
+        if size > MAX_PREFIX_LEN {
+            return Err(ParseAddressPoolError);
+        }
+        Ok(Self { base: base.trunc(), size })
     }
+}
+
+/// Parses the rest of the first comma-separated field that starts with `prefix`.
+fn parse_field<T: FromStr>(text: &str, prefix: &str) -> Option<T> {
+    let value = text.split(',').find_map(|field| field.strip_prefix(prefix))?;
+    value.parse().ok()
 }
 
 #[cfg(test)]

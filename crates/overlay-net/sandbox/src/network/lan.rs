@@ -48,14 +48,16 @@ impl Network {
 
     /// Returns the subnet that contains `address`, and its gateway. Defaults to the first subnet.
     pub fn subnet_of(&self, address: Ipv4Addr) -> (Ipv4Net, Ipv4Addr) {
-        let extra = self.extra_subnets.iter().find(|extra| extra.subnet.contains(&address));
-        let extra = extra.and_then(|extra| Some((extra.subnet, extra.gateway?)));
-        extra.unwrap_or((self.subnet, self.gateway))
+        match self.extra_subnets.iter().find(|extra| extra.subnet.contains(&address)) {
+            Some(&ExtraSubnet { subnet, gateway: Some(gateway), .. }) => (subnet, gateway),
+            _ => (self.subnet, self.gateway),
+        }
     }
 
     /// Returns the data plane settings for a container with `address`, or `None` for a bridge network.
     pub fn lan_network(&self, address: Ipv4Addr) -> Option<LanNetwork> {
-        let (options, (subnet, gateway)) = (self.lan.clone()?, self.subnet_of(address));
+        let options = self.lan.clone()?;
+        let (subnet, gateway) = self.subnet_of(address);
         Some(LanNetwork { options, subnet, gateway, ipv6: self.ipv6(), internal: self.is_internal })
     }
 }
@@ -69,6 +71,7 @@ pub(super) fn resolve_extra_subnets(
         let limit = MAX_EXTRA_SUBNETS + 1;
         return Err(SandboxError::Invalid(format!("too many subnets: the limit is {limit}")));
     }
+
     for extra in &mut extras {
         let subnet = subnet::validate_subnet(extra.subnet, &taken)?;
         extra.gateway = Some(subnet::choose_gateway(subnet, extra.gateway)?);
@@ -82,14 +85,18 @@ pub(super) fn resolve_extra_subnets(
 /// Rejects a parent interface that another network uses in an incompatible mode.
 pub(super) fn check_parent(lan: &LanOptions, others: &[Network]) -> Result<()> {
     let Some(parent) = &lan.parent else { return Ok(()) };
-    let conflicts =
-        |other: &LanOptions| other.parent == lan.parent && !lan.kind.can_share_parent(other.kind);
-    match others.iter().find(|other| other.lan.as_ref().is_some_and(conflicts)) {
-        Some(other) => Err(SandboxError::Forbidden(format!(
-            "network {} is already using parent interface {parent} with an incompatible driver or \
-             mode",
-            other.name
-        ))),
-        None => Ok(()),
+
+    for network in others {
+        if let Some(other) = &network.lan
+            && other.parent == lan.parent
+            && !lan.kind.can_share_parent(other.kind)
+        {
+            return Err(SandboxError::Forbidden(format!(
+                "network {} is already using parent interface {parent} with an incompatible \
+                 driver or mode",
+                network.name
+            )));
+        }
     }
+    Ok(())
 }

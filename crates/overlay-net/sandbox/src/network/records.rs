@@ -41,10 +41,13 @@ impl<T: Record> Records<T> {
     /// Finds a record by name, ID or unique ID prefix.
     pub fn find(&self, reference: &str) -> Result<T> {
         let by_id = self.by_id.lock();
-        let exact = by_id.get(reference).or_else(|| by_id.values().find(|r| r.name() == reference));
+        let exact = by_id
+            .get(reference)
+            .or_else(|| by_id.values().find(|record| record.name() == reference));
         if let Some(record) = exact {
             return Ok(record.clone());
         }
+
         let mut candidates = by_id.values().filter(|record| record.id().starts_with(reference));
         match (candidates.next(), candidates.next()) {
             (Some(record), None) if !reference.is_empty() => Ok(record.clone()),
@@ -58,22 +61,25 @@ impl<T: Record> Records<T> {
 
     /// Creates or replaces a record.
     pub async fn save(&self, record: T) -> Result<T> {
-        let (path, copy) = (self.path(record.id()), record.clone());
+        let path = self.path(record.id());
+        let copy = record.clone();
         run_blocking(move || {
             swarm_disk::write_atomic(&path, 0o600, &serde_json::to_vec(&copy)?).map(drop)
         })
         .await?;
+
         self.by_id.lock().insert(record.id().to_owned(), record.clone());
         Ok(record)
     }
 
     pub async fn remove(&self, id: &str) -> Result<()> {
         let path = self.path(id);
-        let remove = move || match fs::remove_file(path) {
+        run_blocking(move || match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
-        };
-        run_blocking(remove).await?;
+        })
+        .await?;
+
         self.by_id.lock().remove(id);
         Ok(())
     }
@@ -83,17 +89,24 @@ impl<T: Record> Records<T> {
     }
 }
 
+/// Reads the records in `dir` by ID. Skips unreadable files and files that are not named after
+/// their record.
 fn read_records<T: Record>(dir: &Path) -> io::Result<BTreeMap<String, T>> {
     fs::create_dir_all(dir)?;
+
     let mut by_id = BTreeMap::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             continue;
         }
-        match fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<T>(&text)?)) {
-            Ok(record) if !path.ends_with(format!("{}.json", record.id())) => {}
-            Ok(record) => drop(by_id.insert(record.id().to_owned(), record)),
+
+        match read_record::<T>(&path) {
+            Ok(record) => {
+                if path.ends_with(format!("{}.json", record.id())) {
+                    by_id.insert(record.id().to_owned(), record);
+                }
+            }
             Err(error) => {
                 let path = path.display();
                 tracing::warn!(%path, %error, "failed to read network record");
@@ -101,6 +114,10 @@ fn read_records<T: Record>(dir: &Path) -> io::Result<BTreeMap<String, T>> {
         }
     }
     Ok(by_id)
+}
+
+fn read_record<T: Record>(path: &Path) -> io::Result<T> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
 
 async fn run_blocking<T: Send + 'static>(

@@ -114,26 +114,24 @@ impl NetworkStore {
         let mut others = self.all();
         others.retain(|network| network.id != id);
         let (bridge, lan_options) = parse_driver_options(&options, &others)?;
-        let extras = others.iter().flat_map(|n| n.extra_subnets.iter().map(|extra| extra.subnet));
-        let mut taken: Vec<_> = others.iter().map(|network| network.subnet).chain(extras).collect();
-        let taken6: Vec<_> = others.iter().filter_map(|network| network.subnet6).collect();
-        let subnet = match subnet::choose_subnet(options.subnet, &taken, routes, &self.defaults) {
-            // Tasks depend on the default network, so it must exist even if host routes cover all pools.
-            Err(_) if options.name == DEFAULT_NETWORK_NAME && options.subnet.is_none() => {
-                subnet::choose_subnet(
-                    Some(subnet::FALLBACK_SUBNET),
-                    &taken,
-                    routes,
-                    &self.defaults,
-                )?
-            }
-            result => result?,
-        };
+
+        let mut taken: Vec<_> = others.iter().map(|network| network.subnet).collect();
+        for network in &others {
+            taken.extend(network.extra_subnets.iter().map(|extra| extra.subnet));
+        }
+        let subnet = self.choose_subnet(&options, &taken, routes)?;
         let gateway = subnet::choose_gateway(subnet, options.gateway)?;
         subnet::validate_ranges(subnet, options.range, &options.reserved)?;
+
+        let taken6: Vec<_> = others.iter().filter_map(|network| network.subnet6).collect();
         let subnet6 = subnet::choose_subnet6(options.subnet6, options.has_ipv6, &taken6)?;
-        let gateway6 = subnet6.map(|subnet6| subnet::choose_gateway6(subnet6, options.gateway6));
+        let gateway6 = subnet6
+            .map(|subnet6| subnet::choose_gateway6(subnet6, options.gateway6))
+            .transpose()?;
+
         taken.push(subnet);
+        let extra_subnets = lan::resolve_extra_subnets(options.extra_subnets, taken)?;
+
         let has_host_route = !options.is_internal && lan_options.is_none();
         Ok(Network {
             id,
@@ -144,14 +142,30 @@ impl NetworkStore {
             range: options.range,
             reserved: options.reserved,
             subnet6,
-            gateway6: gateway6.transpose()?,
+            gateway6,
             bridge,
             lan: lan_options,
-            extra_subnets: lan::resolve_extra_subnets(options.extra_subnets, taken)?,
+            extra_subnets,
             is_internal: options.is_internal,
             is_reachable: has_host_route && !subnet::overlaps_route(&subnet, routes),
             request: options.request,
         })
+    }
+
+    fn choose_subnet(
+        &self,
+        options: &NetworkOptions,
+        taken: &[Ipv4Net],
+        routes: &[Ipv4Net],
+    ) -> Result<Ipv4Net> {
+        let result = subnet::choose_subnet(options.subnet, taken, routes, &self.defaults);
+
+        // Tasks depend on the default network, so it must exist even if host routes cover all
+        // pools.
+        if result.is_err() && options.name == DEFAULT_NETWORK_NAME && options.subnet.is_none() {
+            return subnet::validate_subnet(subnet::FALLBACK_SUBNET, taken);
+        }
+        result
     }
 }
 
@@ -160,15 +174,18 @@ fn parse_driver_options(
     options: &NetworkOptions,
     others: &[Network],
 ) -> Result<(BridgeOptions, Option<LanOptions>)> {
-    let parsed = LanOptions::parse(&options.driver, &options.request.options);
-    if let Some(parsed) = parsed.map_err(|error| SandboxError::Invalid(error.to_string()))? {
-        lan::check_parent(&parsed, others)?;
-        return Ok((BridgeOptions::default(), Some(parsed)));
+    let lan_options = LanOptions::parse(&options.driver, &options.request.options)
+        .map_err(|error| SandboxError::Invalid(error.to_string()))?;
+    if let Some(lan_options) = lan_options {
+        lan::check_parent(&lan_options, others)?;
+        return Ok((BridgeOptions::default(), Some(lan_options)));
     }
+
     if !options.extra_subnets.is_empty() {
         let message = "bridge driver doesn't support multiple subnets";
         return Err(SandboxError::Forbidden(message.to_owned()));
     }
+
     let bridge = BridgeOptions::parse(&options.request.options)?;
     check_bridge_name(&bridge, others)?;
     Ok((bridge, None))

@@ -21,17 +21,19 @@ pub fn choose_subnet(
     routes: &[Ipv4Net],
     defaults: &NetworkDefaults,
 ) -> Result<Ipv4Net> {
-    let Some(subnet) = requested.map(|subnet| subnet.trunc()) else {
-        let is_free = |pool: &Ipv4Net| {
-            !taken.iter().any(|other| overlaps(pool, other)) && !overlaps_route(pool, routes)
-        };
-        let message = "all predefined address pools have been fully subnetted: specify a subnet";
-        return defaults
-            .subnets()
-            .find(is_free)
-            .ok_or_else(|| SandboxError::Invalid(message.to_owned()));
-    };
-    validate_subnet(subnet, taken)
+    if let Some(subnet) = requested {
+        return validate_subnet(subnet.trunc(), taken);
+    }
+
+    for subnet in defaults.subnets() {
+        let is_taken = taken.iter().any(|other| overlaps(&subnet, other));
+        if !is_taken && !overlaps_route(&subnet, routes) {
+            return Ok(subnet);
+        }
+    }
+
+    let message = "all predefined address pools have been fully subnetted: specify a subnet";
+    Err(SandboxError::Invalid(message.to_owned()))
 }
 
 /// Returns `subnet` if it is large enough and overlaps none of `taken`.
@@ -80,6 +82,7 @@ pub fn overlaps_route(subnet: &Ipv4Net, routes: &[Ipv4Net]) -> bool {
 
 /// Builds a unique local IPv6 subnet (RFC 4193) from random `bits`.
 fn unique_local_subnet(bits: u64) -> Ipv6Net {
+    // The /64 prefix consists of the byte 0xfd, a 40-bit global ID and the 16-bit subnet ID 0.
     let prefix = 0xfd00_0000_0000_0000 | (bits & 0x00ff_ffff_ffff_0000);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(u128::from(prefix) << 64), 64)
 }
@@ -101,8 +104,10 @@ pub fn choose_gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ip
 /// Validates and returns the requested IPv6 gateway, which defaults to the address after the subnet's own.
 pub fn choose_gateway6(subnet: Ipv6Net, requested: Option<Ipv6Addr>) -> Result<Ipv6Addr> {
     let gateway = requested.unwrap_or(Ipv6Addr::from_bits(subnet.network().to_bits() | 1));
-    let mismatch = || SandboxError::Invalid(format!("no matching subnet for gateway {gateway}"));
-    subnet.contains(&gateway).then_some(gateway).ok_or_else(mismatch)
+    if !subnet.contains(&gateway) {
+        return Err(SandboxError::Invalid(format!("no matching subnet for gateway {gateway}")));
+    }
+    Ok(gateway)
 }
 
 /// Validates that the allocation range and the reserved addresses are within `subnet`.
@@ -111,14 +116,17 @@ pub fn validate_ranges(
     range: Option<Ipv4Net>,
     reserved: &[Ipv4Addr],
 ) -> Result<()> {
-    let invalid = |message| Err(SandboxError::Invalid(message));
-    if let Some(range) = range.filter(|range| !subnet.contains(range)) {
-        return invalid(format!("invalid ip-range {range}: not within subnet {subnet}"));
+    if let Some(range) = range
+        && !subnet.contains(&range)
+    {
+        let message = format!("invalid ip-range {range}: not within subnet {subnet}");
+        return Err(SandboxError::Invalid(message));
     }
-    match reserved.iter().find(|address| !subnet.contains(*address)) {
-        Some(other) => invalid(format!("no matching subnet for aux-address {other}")),
-        None => Ok(()),
+
+    if let Some(address) = reserved.iter().find(|address| !subnet.contains(*address)) {
+        return Err(SandboxError::Invalid(format!("no matching subnet for aux-address {address}")));
     }
+    Ok(())
 }
 
 #[cfg(test)]

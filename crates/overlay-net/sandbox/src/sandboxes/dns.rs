@@ -43,7 +43,9 @@ impl Sandboxes {
 
     /// Configures a sandbox's worker in the DNS server process and opens its sockets if it has none.
     pub async fn start_worker(&self, id: &str, spec: WorkerSpec) -> Result<()> {
-        if !self.dns().start_worker(id, spec.clone()).await.map_err(SandboxError::Dns)? {
+        let has_sockets =
+            self.dns().start_worker(id, spec.clone()).await.map_err(SandboxError::Dns)?;
+        if !has_sockets {
             self.open_sockets(id, &spec).await?;
         }
         Ok(())
@@ -65,6 +67,7 @@ impl Sandboxes {
     /// Restarts the DNS server if it has exited, and reopens any container sockets that were lost.
     pub(super) async fn repair_dns(&self) {
         self.reload_host_resolv_conf().await;
+
         let health = match self.dns().check_health().await {
             Ok(health) => health,
             Err(error) => return tracing::warn!(%error, "failed to repair DNS server; retrying"),
@@ -72,6 +75,7 @@ impl Sandboxes {
         if health.restarted && !self.inner.is_dns_stopped.swap(false, Ordering::Relaxed) {
             self.inner.repairs.record_resolver("for all containers");
         }
+
         for (id, spec) in health.needs_sockets {
             match self.open_sockets(&id, &spec).await {
                 Ok(()) => self.inner.repairs.record_resolver(&format!("for sandbox {id}")),
@@ -89,6 +93,7 @@ impl Sandboxes {
         if applied == current {
             return;
         }
+
         tracing::info!("host name servers or search domains changed");
         let resolvers = self.inner.resolvers.lock().clone();
         for (id, config) in resolvers {

@@ -37,6 +37,7 @@ impl Sandboxes {
         let routes = net.host_routes().await?;
         let _guard = self.inner.network_lock.lock().await;
         self.update_inactive_default_network(net).await?;
+
         let network = self.inner.store.create(options, &routes).await?;
         if let Err(error) = self.activate(net, &network).await {
             self.inner.store.networks.remove(&network.id).await?;
@@ -65,13 +66,14 @@ impl Sandboxes {
     /// Removes a config-only network. Fails if a local network was created from it.
     pub async fn remove_network_config(&self, reference: &str) -> Result<()> {
         let _guard = self.inner.network_lock.lock().await;
-        let NetworkConfig { id, options: NetworkOptions { name, .. }, .. } =
-            self.network_config(reference)?;
+        let config = self.network_config(reference)?;
+        let name = config.options.name;
         if self.inner.store.all().iter().any(|network| network.request.config_from == name) {
             let message = format!("configuration network \"{name}\" is in use");
             return Err(SandboxError::Forbidden(message));
         }
-        self.inner.store.configs.remove(&id).await
+
+        self.inner.store.configs.remove(&config.id).await
     }
 
     /// Returns the default network, creating it if that failed at startup.
@@ -79,7 +81,9 @@ impl Sandboxes {
         if let Ok(network) = self.network(DEFAULT_NETWORK_NAME) {
             return Ok(network);
         }
+
         let routes = self.net().await?.host_routes().await?;
+        // Another caller may have created the network while this one was waiting.
         let _guard = self.inner.network_lock.lock().await;
         match self.network(DEFAULT_NETWORK_NAME) {
             Ok(network) => Ok(network),
@@ -97,6 +101,7 @@ impl Sandboxes {
                 error => error.into(),
             });
         }
+
         net.apply(network.table()).await?;
         if let Ok(default) = self.network(DEFAULT_NETWORK_NAME)
             && !network.is_default()
@@ -114,6 +119,7 @@ impl Sandboxes {
         if addresses.is_empty() {
             return Ok(());
         }
+
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
         for network in self.networks() {
@@ -129,14 +135,19 @@ impl Sandboxes {
         let net = self.net().await?;
         let _guard = self.inner.network_lock.lock().await;
         let network = self.network(reference)?;
+
         if network.is_default() {
             return Err(SandboxError::PredefinedNetwork(network.name));
         }
+
         let sandboxes: Vec<String> = self.addresses(&network.id).into_keys().collect();
         if !sandboxes.is_empty() {
-            let (network, containers) = (network.name, sandboxes.join(", "));
-            return Err(SandboxError::NetworkInUse { network, containers });
+            return Err(SandboxError::NetworkInUse {
+                network: network.name,
+                containers: sandboxes.join(", "),
+            });
         }
+
         self.inner.store.networks.remove(&network.id).await?;
         let id = network.data_plane_id();
         net.remove_network(&id).await?;
@@ -170,10 +181,13 @@ impl Sandboxes {
         let _guard = self.inner.network_lock.lock().await;
         self.update_inactive_default_network(net).await?;
         let network = self.network(network_id)?;
+
         // The parent of a LAN network is checked when the link is created, so running containers can be restored without it.
         if network.lan.is_none() {
             self.activate(net, &network).await?;
         }
+
+        // The first attempt treats the addresses to avoid as reserved.
         let mut preferred = network.clone();
         preferred.reserved.extend(avoid);
         let mut allocator = self.inner.allocator.lock();
@@ -213,6 +227,7 @@ impl Sandboxes {
         if existing.is_some() && self.has_previous_state() {
             return Ok(());
         }
+
         let routes = read_host_routes().await?;
         if existing.is_none_or(|network| self.is_outdated(&network, &routes)) {
             self.replace_default_network(&routes).await?;
@@ -227,10 +242,12 @@ impl Sandboxes {
         if !self.is_outdated(&network, &routes) {
             return Ok(());
         }
+
         if self.unused_default_network().is_none() {
             tracing::warn!("keeping the settings of the default network because containers use it");
             return Ok(());
         }
+
         net.remove_network(&network.data_plane_id()).await?;
         self.replace_default_network(&routes).await.map(drop)
     }
@@ -251,7 +268,7 @@ impl Sandboxes {
     fn is_outdated(&self, network: &Network, routes: &[Ipv4Net]) -> bool {
         let defaults = self.network_defaults();
         let has_wrong_subnet = match defaults.bridge_address {
-            Some(address) => (address.trunc(), address.addr()) != (network.subnet, network.gateway),
+            Some(address) => address.trunc() != network.subnet || address.addr() != network.gateway,
             None => overlaps_route(&network.subnet, routes),
         };
         has_wrong_subnet || network.bridge.mtu != defaults.bridge_mtu

@@ -17,11 +17,12 @@ const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
 impl Sandboxes {
     /// Repairs periodically until `shutdown` is canceled. A check in progress runs to completion.
     pub async fn run_repairs(self, shutdown: CancellationToken) {
-        if shutdown.run_until_cancelled(self.inner.net_opened.notified()).await.is_some()
-            && let Ok(net) = self.net().await
-        {
-            tokio::join!(self.repair_loop(net, &shutdown), self.supervise_helpers(net, &shutdown));
+        if shutdown.run_until_cancelled(self.inner.net_opened.notified()).await.is_none() {
+            return;
         }
+
+        let Ok(net) = self.net().await else { return };
+        tokio::join!(self.repair_loop(net, &shutdown), self.supervise_helpers(net, &shutdown));
     }
 
     /// Runs a full repair immediately and returns the resources that needed it.
@@ -42,12 +43,14 @@ impl Sandboxes {
         while !shutdown.is_cancelled() {
             let due = net.due_repairs().await;
             self.record_repairs(&net.repair_due_networks(&due).await);
+
             for id in due.sandboxes {
                 self.record_repairs(net.repair_sandbox(&id).await.as_slice());
                 if shutdown.run_until_cancelled(sleep(SANDBOX_CHECK_DELAY)).await.is_none() {
                     return;
                 }
             }
+
             shutdown.run_until_cancelled(sleep(REPAIR_INTERVAL)).await;
         }
     }
@@ -67,6 +70,8 @@ impl Sandboxes {
     }
 
     fn record_repairs(&self, repairs: &[Repair]) {
-        repairs.iter().for_each(|repair| self.inner.repairs.record(repair));
+        for repair in repairs {
+            self.inner.repairs.record(repair);
+        }
     }
 }
