@@ -12,8 +12,12 @@ const BUFFER_SIZE: usize = 2048;
 /// Measures the encrypt-and-decrypt throughput of the calling thread, in bits per second.
 pub fn measure_throughput(duration: Duration) -> f64 {
     let (mut initiator, mut responder) = connected_tunnels();
-    let (mut encrypted, mut decrypted) = ([0; BUFFER_SIZE], [0; BUFFER_SIZE]);
-    let (start, packet, mut count) = (Instant::now(), sample_packet(), 0);
+    let packet = sample_packet();
+    let mut encrypted = [0; BUFFER_SIZE];
+    let mut decrypted = [0; BUFFER_SIZE];
+
+    let start = Instant::now();
+    let mut count = 0;
     while start.elapsed() < duration {
         let TunnResult::WriteToNetwork(bytes) = initiator.encapsulate(&packet, &mut encrypted)
         else {
@@ -24,6 +28,7 @@ pub fn measure_throughput(duration: Duration) -> f64 {
             count += 1;
         }
     }
+
     (count * PACKET_SIZE * 8) as f64 / start.elapsed().as_secs_f64()
 }
 
@@ -37,19 +42,20 @@ fn sample_packet() -> [u8; PACKET_SIZE] {
 
 /// Returns two tunnels with an established session.
 fn connected_tunnels() -> (Tunn, Tunn) {
-    let keys: [[u8; 32]; 2] = [rand::random(), rand::random()];
-    let [initiator, responder] = keys.map(StaticSecret::from);
-    let (initiator_public, responder_public) =
-        (PublicKey::from(&initiator), PublicKey::from(&responder));
-    let mut initiator = Tunn::new(initiator, responder_public, None, None, 1, None);
-    let mut responder = Tunn::new(responder, initiator_public, None, None, 2, None);
-    // Exchange the initiation, the response and the confirming keepalive.
-    let mut message =
-        network_output(initiator.format_handshake_initiation(&mut [0; BUFFER_SIZE], false));
-    for is_initiator in [false, true, false] {
-        let side = if is_initiator { &mut initiator } else { &mut responder };
-        message = network_output(side.decapsulate(None, &message, &mut [0; BUFFER_SIZE]));
-    }
+    let initiator_secret = StaticSecret::from(rand::random::<[u8; 32]>());
+    let responder_secret = StaticSecret::from(rand::random::<[u8; 32]>());
+    let initiator_public = PublicKey::from(&initiator_secret);
+    let responder_public = PublicKey::from(&responder_secret);
+    let mut initiator = Tunn::new(initiator_secret, responder_public, None, None, 1, None);
+    let mut responder = Tunn::new(responder_secret, initiator_public, None, None, 2, None);
+
+    let mut buffer = [0; BUFFER_SIZE];
+    let initiation = network_output(initiator.format_handshake_initiation(&mut buffer, false));
+    let response = network_output(responder.decapsulate(None, &initiation, &mut buffer));
+    let keepalive = network_output(initiator.decapsulate(None, &response, &mut buffer));
+    // The responder uses the session only after it has received a packet in it.
+    responder.decapsulate(None, &keepalive, &mut buffer);
+
     (initiator, responder)
 }
 

@@ -47,10 +47,11 @@ impl DropCounters {
     }
 
     pub fn read(&self) -> BTreeMap<String, u64> {
-        let read = |(reason, name): &(DropReason, &str)| {
-            ((*name).to_owned(), self.0[*reason as usize].load(Ordering::Relaxed))
-        };
-        REASON_NAMES.iter().map(read).collect()
+        let mut counts = BTreeMap::new();
+        for (reason, name) in REASON_NAMES {
+            counts.insert(name.to_owned(), self.0[reason as usize].load(Ordering::Relaxed));
+        }
+        counts
     }
 }
 

@@ -5,6 +5,7 @@
 pub mod checksum;
 pub mod coalesce;
 pub mod ethernet;
+mod layout;
 pub mod segment;
 pub mod virtio_net;
 pub mod vxlan;

@@ -62,8 +62,9 @@ impl SharedKey {
     /// Derives the preshared key of two nodes from the cluster secret. The result is independent of the argument order.
     pub fn derive(secret: &[u8; KEY_LEN], first: &PublicKey, second: &PublicKey) -> Self {
         let (low, high) = if first <= second { (first, second) } else { (second, first) };
+
         // Infallible, because the secret has the BLAKE2s key length.
-        let mut mac = Blake2sMac256::new((secret).into());
+        let mut mac = Blake2sMac256::new(secret.into());
         mac.update(KDF_LABEL);
         mac.update(&low.0);
         mac.update(&high.0);

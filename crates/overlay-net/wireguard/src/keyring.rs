@@ -75,7 +75,6 @@ impl Keyring {
         now: u64,
         random: impl FnOnce() -> [u8; KEY_LEN],
     ) -> bool {
-        let previous_len = self.keys.len();
         let newest = self.keys.first();
         if newest.is_none_or(|key| key.epoch < epochs.newest) {
             let private = PrivateKey::new(random());
@@ -83,10 +82,13 @@ impl Keyring {
             self.keys.truncate(MAX_KEYS);
             return true;
         }
-        if self.is_distributed(now) && newest.is_some_and(|key| epochs.slowest_node >= key.epoch) {
+
+        let have_peers_rotated = newest.is_some_and(|key| epochs.slowest_node >= key.epoch);
+        if self.keys.len() > 1 && self.is_distributed(now) && have_peers_rotated {
             self.keys.truncate(1);
+            return true;
         }
-        self.keys.len() != previous_len
+        false
     }
 
     /// Returns whether enough time has passed for all connected nodes to receive the newest key.
@@ -99,7 +101,7 @@ impl Keyring {
 /// have. Returns `None` if that secret has been discarded.
 pub fn shared_key(secrets: &[Secret], local: NodeKey, peer: NodeKey) -> Option<SharedKey> {
     let epoch = local.epoch.min(peer.epoch);
-    let secret = secrets.iter().find(|s| s.epoch == epoch)?;
+    let secret = secrets.iter().find(|secret| secret.epoch == epoch)?;
     Some(SharedKey::derive(&secret.secret, &local.public, &peer.public))
 }
 

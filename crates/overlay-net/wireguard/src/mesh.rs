@@ -15,7 +15,7 @@ use boringtun::x25519::{PublicKey as X25519PublicKey, StaticSecret};
 
 pub use self::peer::Peer;
 pub use self::tunnel::{Decrypted, OVERHEAD, Tunnel, TunnelGuard};
-use crate::key::{PrivateKey, PublicKey};
+use crate::key::{KEY_LEN, PrivateKey, PublicKey};
 use crate::protocol;
 
 /// Handshake rate above which senders must prove ownership of their address with a cookie.
@@ -75,21 +75,26 @@ impl Mesh {
             keys,
             ..Self::default()
         };
-        for peer in &desired.peers {
-            let old = self.peers.get(&peer.id);
-            let tunnels = peer.key_pairs.iter().filter_map(|pair| {
-                let existing = old.and_then(|p| p.tunnel(pair));
-                existing.or_else(|| {
-                    let key = mesh.keys.iter().find(|key| key.public == pair.local)?;
-                    Some(Arc::new(Tunnel::new(key, pair, next_index() & MAX_TUNNEL_INDEX)))
-                })
-            });
-            let peer = Arc::new(Peer::new(peer, tunnels.collect(), old.map(|p| &**p)));
+
+        for desired_peer in &desired.peers {
+            let old_peer = self.peers.get(&desired_peer.id).map(Arc::as_ref);
+            let mut tunnels = Vec::new();
+            for pair in &desired_peer.key_pairs {
+                if let Some(existing) = old_peer.and_then(|peer| peer.tunnel(pair)) {
+                    tunnels.push(existing);
+                } else if let Some(key) = mesh.keys.iter().find(|key| key.public == pair.local) {
+                    let index = next_index() & MAX_TUNNEL_INDEX;
+                    tunnels.push(Arc::new(Tunnel::new(key, pair, index)));
+                }
+            }
+
+            let peer = Arc::new(Peer::new(desired_peer, tunnels, old_peer));
             for tunnel in &peer.tunnels {
                 mesh.tunnels.insert(tunnel.index, (peer.clone(), tunnel.clone()));
             }
             mesh.peers.insert(peer.id.clone(), peer);
         }
+
         mesh
     }
 
@@ -113,14 +118,16 @@ impl Mesh {
 
     /// Finds the tunnel for an incoming datagram.
     pub fn classify(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
-        let index = match Tunn::parse_incoming_packet(datagram) {
-            Ok(Packet::PacketData(p)) => p.receiver_idx,
-            Ok(Packet::HandshakeResponse(p)) => p.receiver_idx,
-            Ok(Packet::PacketCookieReply(p)) => p.receiver_idx,
+        let receiver_index = match Tunn::parse_incoming_packet(datagram) {
+            Ok(Packet::PacketData(packet)) => packet.receiver_idx,
+            Ok(Packet::HandshakeResponse(packet)) => packet.receiver_idx,
+            Ok(Packet::PacketCookieReply(packet)) => packet.receiver_idx,
             Ok(Packet::HandshakeInit(_)) => return self.classify_handshake(datagram, from),
             Err(_) => return Incoming::Unknown,
         };
-        match self.tunnels.get(&(index >> 8)) {
+
+        // boringtun numbers the sessions of a tunnel in the low 8 bits.
+        match self.tunnels.get(&(receiver_index >> 8)) {
             Some((peer, tunnel)) => Incoming::Tunnel(peer.clone(), tunnel.clone()),
             None => Incoming::Unknown,
         }
@@ -136,21 +143,25 @@ impl Mesh {
                 Err(TunnResult::WriteToNetwork(cookie)) => {
                     return Incoming::Cookie(cookie.to_vec());
                 }
+                // The message may be addressed to another local key.
                 Err(_) => continue,
             };
+
             let Packet::HandshakeInit(packet) = packet else { return Incoming::Unknown };
             let Ok(handshake) = parse_handshake_anon(&key.secret, &key.x25519_public, &packet)
             else {
                 return Incoming::Unknown;
             };
-            let is_match = |(_, tunnel): &&(Arc<Peer>, Arc<Tunnel>)| {
-                tunnel.local_key == key.public
-                    && *tunnel.peer_key.bytes() == handshake.peer_static_public
-            };
-            if let Some((peer, tunnel)) = self.tunnels.values().find(is_match) {
+            return self.find_by_keys(key.public, &handshake.peer_static_public);
+        }
+        Incoming::Unknown
+    }
+
+    fn find_by_keys(&self, local_key: PublicKey, peer_key: &[u8; KEY_LEN]) -> Incoming {
+        for (peer, tunnel) in self.tunnels.values() {
+            if tunnel.local_key == local_key && tunnel.peer_key.bytes() == peer_key {
                 return Incoming::Tunnel(peer.clone(), tunnel.clone());
             }
-            return Incoming::Unknown;
         }
         Incoming::Unknown
     }
@@ -161,7 +172,9 @@ impl Mesh {
         if let Some(existing) = self.keys.iter().find(|existing| existing.public == public) {
             return existing.clone();
         }
-        let (secret, x25519_public) = (key.secret(), public.to_x25519());
+
+        let secret = key.secret();
+        let x25519_public = public.to_x25519();
         let limiter = RateLimiter::new(&x25519_public, HANDSHAKES_PER_SECOND);
         let noop_limiter = Arc::new(RateLimiter::new(&x25519_public, u64::MAX));
         Arc::new(LocalKey { public, secret, x25519_public, limiter, noop_limiter })

@@ -20,12 +20,17 @@ pub struct Network {
 
 impl Network {
     pub fn new(config: protocol::Network) -> Self {
-        let members = || config.members.iter().enumerate();
-        let by_node = members().map(|(member, m)| (m.node.clone(), member)).collect();
-        let by_mac = members().map(|(member, m)| (m.mac, member)).collect();
-        let addresses =
-            members().flat_map(|(member, m)| m.addresses.iter().map(move |a| (*a, member)));
-        let by_address = addresses.collect();
+        let mut by_node = HashMap::new();
+        let mut by_mac = HashMap::new();
+        let mut by_address = HashMap::new();
+        for (index, member) in config.members.iter().enumerate() {
+            by_node.insert(member.node.clone(), index);
+            by_mac.insert(member.mac, index);
+            for &address in &member.addresses {
+                by_address.insert(address, index);
+            }
+        }
+
         let digest = protocol::digest(&config);
         Self { vni: config.vni, digest, by_node, by_mac, by_address, config }
     }
@@ -48,10 +53,11 @@ impl Network {
     /// Returns whether the member at `sender_index` may use these source addresses. The MAC address must be the node's,
     /// and the IP address must belong to the node, one of its containers or the gateway. Networks with `transit` set
     /// also allow unassigned addresses, which belong to clients of published ports.
-    fn allows(&self, sender_index: usize, (mac, source): (Mac, IpAddr)) -> bool {
+    fn allows(&self, sender_index: usize, mac: Mac, source: IpAddr) -> bool {
         if self.by_mac.get(&mac) != Some(&sender_index) {
             return false;
         }
+
         match self.by_address.get(&source) {
             Some(owner) => *owner == sender_index,
             None => {
@@ -75,12 +81,14 @@ pub struct SourceFilter<'a> {
 impl SourceFilter<'_> {
     /// Returns whether the node may send `frame`.
     pub fn allows(&mut self, frame: &[u8]) -> bool {
-        let (Some((_, mac)), Some(source)) = (macs(frame), source_ip(frame)) else { return false };
+        let Some(sender_index) = self.sender_index else { return false };
+        let Some((_, mac)) = macs(frame) else { return false };
+        let Some(source) = source_ip(frame) else { return false };
         if self.last_allowed == Some((mac, source)) {
             return true;
         }
-        let is_allowed =
-            self.sender_index.is_some_and(|from| self.network.allows(from, (mac, source)));
+
+        let is_allowed = self.network.allows(sender_index, mac, source);
         if is_allowed {
             self.last_allowed = Some((mac, source));
         }
@@ -90,7 +98,7 @@ impl SourceFilter<'_> {
 
 /// Link-local addresses are allowed because nodes use them for neighbor discovery.
 fn is_link_local(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(a) if a.is_unicast_link_local())
+    matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
 #[cfg(test)]

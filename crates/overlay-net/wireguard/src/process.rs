@@ -9,7 +9,7 @@ mod timers;
 mod worker;
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::net::UdpSocket;
 use std::os::fd::OwnedFd;
@@ -48,6 +48,23 @@ pub enum ProcessError {
     },
 }
 
+impl ProcessError {
+    fn system(operation: &str, path: &Path, source: io::Error) -> Self {
+        Self::System { operation: format!("{operation} {}", path.display()), source }
+    }
+}
+
+/// The reason why a daemon request is rejected.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("failed to bind UDP port {port} for encrypted networks: {source}")]
+    Bind { port: u16, source: io::Error },
+    #[error("request is missing the TAP file descriptor")]
+    MissingTapFile,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 /// Process state shared by all threads.
 pub(crate) struct Process {
     config: ArcSwap<Config>,
@@ -73,37 +90,41 @@ pub(crate) struct Config {
 /// Serves daemon requests on the control socket at `socket`. Blocks until a stop request is received.
 pub fn run(socket: &Path) -> Result<(), ProcessError> {
     let dir = socket.parent().unwrap_or(socket);
-    let system_error = |operation: &str| {
-        let operation = format!("{operation} {}", dir.display());
-        move |source| ProcessError::System { operation, source }
-    };
-    std::fs::create_dir_all(dir).map_err(system_error("create"))?;
+    std::fs::create_dir_all(dir).map_err(|error| ProcessError::system("create", dir, error))?;
     let _lock = acquire_lock_file(dir)?;
-    let listener = listen::listen(socket).map_err(system_error("listen in"))?;
-    let process = Process::new().map_err(system_error("initialize workers for"))?;
+    let listener =
+        listen::listen(socket).map_err(|error| ProcessError::system("listen in", dir, error))?;
+
+    let process = Process::new()
+        .map_err(|error| ProcessError::system("initialize workers for", dir, error))?;
     let process = Arc::new(process);
-    Workers::start(&process).map_err(system_error("start workers for"))?;
+    Workers::start(&process)
+        .map_err(|error| ProcessError::system("start workers for", dir, error))?;
+
     let timer_process = process.clone();
     spawn_thread("timers", move || timers::run(&timer_process))
-        .map_err(system_error("start timers for"))?;
-    listen::serve(socket, listener, &process).map_err(system_error("listen in"))?;
-    Ok(())
+        .map_err(|error| ProcessError::system("start timers for", dir, error))?;
+
+    listen::serve(socket, listener, &process)
+        .map_err(|error| ProcessError::system("listen in", dir, error))
 }
 
 fn acquire_lock_file(dir: &Path) -> Result<File, ProcessError> {
     let path = dir.join(LOCK_FILE);
-    let result =
-        OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&path);
-    let operation = || format!("lock {}", path.display());
-    let file = result.map_err(|source| ProcessError::System { operation: operation(), source })?;
+    let file = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .mode(0o600)
+        .open(&path)
+        .map_err(|error| ProcessError::system("lock", &path, error))?;
+
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(std::fs::TryLockError::WouldBlock) => {
+        Err(TryLockError::WouldBlock) => {
             Err(ProcessError::AlreadyRunning(dir.display().to_string()))
         }
-        Err(std::fs::TryLockError::Error(source)) => {
-            Err(ProcessError::System { operation: operation(), source })
-        }
+        Err(TryLockError::Error(error)) => Err(ProcessError::system("lock", &path, error)),
     }
 }
 
@@ -146,6 +167,8 @@ impl Process {
     fn remove_deleted_tap(&self, tap: &Tap) {
         let _guard = self.update_lock.lock();
         self.workers.remove_tap(tap.vni, &tap.file);
+
+        // The daemon may already have sent a new device for this network, which must stay.
         let current = self.taps.load();
         if current.get(&tap.vni).is_some_and(|existing| std::ptr::eq(&**existing, tap)) {
             let mut taps = HashMap::clone(&current);
@@ -156,34 +179,39 @@ impl Process {
 
     /// Handles a daemon request and the file descriptor that accompanied it.
     pub fn handle(&self, request: Request, file: Option<OwnedFd>) -> Status {
-        let error = match request {
-            Request::Status => None,
-            Request::Mesh(mesh) => self.set_mesh(&mesh).err().map(|e| e.to_string()),
-            Request::Network(network) => {
-                self.set_network(network);
-                None
-            }
-            Request::RemoveNetwork { vni } => {
-                self.remove_network(vni);
-                None
-            }
-            Request::Tap { vni, device } => match file {
-                Some(file) => self.set_tap((vni, device), file).err().map(|e| e.to_string()),
-                None => Some("request is missing the TAP file descriptor".to_owned()),
-            },
-            Request::Stop => {
-                self.stopped.store(true, Ordering::Relaxed);
-                let taps = self.taps.swap(Arc::default());
-                taps.values().for_each(|tap| self.workers.remove_tap(tap.vni, &tap.file));
-                self.socket.store(None);
-                None
-            }
-        };
+        let error = self.apply(request, file).err().map(|error| error.to_string());
         Status { error, ..self.status() }
     }
 
+    fn apply(&self, request: Request, file: Option<OwnedFd>) -> Result<(), RequestError> {
+        match request {
+            Request::Status => {}
+            Request::Mesh(mesh) => self.set_mesh(&mesh)?,
+            Request::Network(network) => self.set_network(network),
+            Request::RemoveNetwork { vni } => self.remove_network(vni),
+            Request::Tap { vni, device } => {
+                let file = file.ok_or(RequestError::MissingTapFile)?;
+                self.set_tap(vni, device, file)?;
+            }
+            Request::Stop => self.stop(),
+        }
+        Ok(())
+    }
+
+    fn stop(&self) {
+        self.stopped.store(true, Ordering::Relaxed);
+
+        let taps = self.taps.swap(Arc::default());
+        for tap in taps.values() {
+            self.workers.remove_tap(tap.vni, &tap.file);
+        }
+        self.socket.store(None);
+    }
+
     fn status(&self) -> Status {
-        let (config, taps) = (self.config(), self.taps.load());
+        let config = self.config();
+        let taps = self.taps.load();
+
         let mut networks: BTreeMap<u32, NetworkStatus> = BTreeMap::new();
         for network in config.networks.values() {
             networks.entry(network.vni).or_default().digest = network.digest;
@@ -191,6 +219,7 @@ impl Process {
         for tap in taps.values() {
             networks.entry(tap.vni).or_default().device = tap.ifindex;
         }
+
         Status {
             version: protocol::VERSION,
             mesh: config.mesh.digest,
@@ -201,31 +230,34 @@ impl Process {
         }
     }
 
-    fn set_mesh(&self, desired: &protocol::Mesh) -> io::Result<()> {
+    fn set_mesh(&self, desired: &protocol::Mesh) -> Result<(), RequestError> {
         let _guard = self.update_lock.lock();
         let config = self.config.load_full();
-        if self.socket().is_none() || config.mesh.port != desired.port {
-            let add_port_to_error = |e: io::Error| {
-                io::Error::new(
-                    e.kind(),
-                    format!("failed to bind UDP port {} for encrypted networks: {e}", desired.port),
-                )
-            };
-            let socket = Arc::new(udp::bind(desired.port).map_err(add_port_to_error)?);
+
+        let port = desired.port;
+        if self.socket().is_none() || config.mesh.port != port {
+            let socket = udp::bind(port).map_err(|source| RequestError::Bind { port, source })?;
+            let socket = Arc::new(socket);
             self.workers.add_socket(&*socket)?;
             if let Some(old) = self.socket.swap(Some(socket)) {
                 self.workers.remove_socket(&*old);
             }
         }
+
         let mut index = self.last_tunnel_index.lock();
         let mesh = config.mesh.reconfigured(desired, || {
             *index = index.wrapping_add(1);
             *index
         });
         drop(index);
-        let (mesh, networks) = (Arc::new(mesh), config.networks.clone());
+
+        let mesh = Arc::new(mesh);
+        let networks = config.networks.clone();
         self.config.store(Arc::new(Config { mesh: mesh.clone(), networks }));
-        mesh.peers().for_each(|peer| timers::start_handshakes(self, peer));
+
+        for peer in mesh.peers() {
+            timers::start_handshakes(self, peer);
+        }
         Ok(())
     }
 
@@ -239,10 +271,12 @@ impl Process {
 
     fn remove_network(&self, vni: u32) {
         let _guard = self.update_lock.lock();
+
         let config = self.config.load_full();
         let mut networks = config.networks.clone();
         networks.remove(&vni);
         self.config.store(Arc::new(Config { mesh: config.mesh.clone(), networks }));
+
         let mut taps = HashMap::clone(&self.taps.load());
         if let Some(tap) = taps.remove(&vni) {
             self.workers.remove_tap(vni, &tap.file);
@@ -250,10 +284,11 @@ impl Process {
         self.taps.store(Arc::new(taps));
     }
 
-    fn set_tap(&self, (vni, device): (u32, u32), file: OwnedFd) -> io::Result<()> {
+    fn set_tap(&self, vni: u32, device: u32, file: OwnedFd) -> io::Result<()> {
         let _guard = self.update_lock.lock();
         let tap = Arc::new(Tap::new(vni, device, file)?);
         self.workers.add_tap(vni, &tap.file)?;
+
         let mut taps = HashMap::clone(&self.taps.load());
         let old = taps.insert(vni, tap);
         self.taps.store(Arc::new(taps));

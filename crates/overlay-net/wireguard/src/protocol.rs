@@ -160,6 +160,7 @@ pub struct Member {
 /// Computes the FNV-1a hash of the JSON encoding of `value`. The result is stable across versions and is never 0.
 pub fn digest(value: &impl Serialize) -> u64 {
     struct Writer(FnvHasher);
+
     impl std::io::Write for Writer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
             Hasher::write(&mut self.0, bytes);
@@ -170,6 +171,7 @@ pub fn digest(value: &impl Serialize) -> u64 {
             Ok(())
         }
     }
+
     let mut writer = Writer(FnvHasher::default());
     // Serializing these types cannot fail, and the writer is infallible.
     let _ = serde_json::to_writer(&mut writer, value);

@@ -63,6 +63,7 @@ impl GsoBatches {
                 return;
             }
         }
+
         self.batches.push(GsoBatch { start, end, datagram_size: length });
         self.can_extend_last = length > 0;
     }
@@ -80,6 +81,7 @@ impl GsoBatches {
 pub fn bind(port: u16) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
     setsockopt(&socket, sockopt::UdpGroSegment, &true)?;
+
     let force_result = setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BUFFER_SIZE)
         .and_then(|()| setsockopt(&socket, sockopt::SndBufForce, &SOCKET_BUFFER_SIZE));
     if force_result.is_err() {
@@ -95,6 +97,7 @@ pub fn bind(port: u16) -> io::Result<UdpSocket> {
 pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bool {
     let SocketAddr::V4(to) = to else { return false };
     let address = SockaddrIn::from(to);
+
     if bytes.len() > size
         && let Ok(segment) = u16::try_from(size)
     {
@@ -109,6 +112,7 @@ pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bo
             Err(_) => {}
         }
     }
+
     let mut all_sent = true;
     for datagram in bytes.chunks(size.max(1)) {
         all_sent &= socket.send_to(datagram, to).is_ok();
@@ -132,13 +136,17 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
     let mut parts = [IoSliceMut::new(buffer)];
     let flags = MsgFlags::MSG_DONTWAIT;
     let received = recvmsg::<SockaddrIn>(socket.as_raw_fd(), &mut parts, Some(&mut control), flags);
+
     let message = match received {
         Ok(message) => message,
         Err(Errno::EAGAIN | Errno::EINTR) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
+
     let Some(from) = message.address else { return Ok(None) };
     let from = SocketAddrV4::new(from.ip(), from.port());
+
+    // Without a GRO control message, the buffer holds a single datagram.
     let mut size = message.bytes;
     for part in message.cmsgs()? {
         if let ControlMessageOwned::UdpGroSegments(segment) = part
@@ -147,6 +155,7 @@ pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<Option<GroBa
             size = segment;
         }
     }
+
     Ok(Some(GroBatch {
         length: message.bytes,
         datagram_size: size.max(1),

@@ -19,15 +19,18 @@ pub struct Sum(u64);
 impl Sum {
     /// Adds `bytes` to the sum. Every slice except the last must have an even length.
     pub fn add_bytes(mut self, bytes: &[u8]) -> Self {
+        // Wider words give the same result, because `fold` adds the carries back in.
         let (blocks, rest) = bytes.as_chunks::<32>();
         // Most inputs are headers, which are shorter than a block.
         if !blocks.is_empty() {
             self.0 += sum_blocks(blocks);
         }
+
         let (quads, rest) = rest.as_chunks::<4>();
         for word in quads {
             self.0 += u64::from(u32::from_ne_bytes(*word));
         }
+
         let (pairs, last) = rest.as_chunks::<2>();
         for pair in pairs {
             self.0 += u64::from(u16::from_ne_bytes(*pair));
@@ -47,17 +50,19 @@ impl Sum {
     /// Returns the sum of the TCP or UDP pseudo-header. `length` includes the transport header and payload.
     pub fn pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
         let sum = match (source, destination) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => {
-                Self::default().add_bytes(&a.octets()).add_bytes(&b.octets())
+            (IpAddr::V4(source), IpAddr::V4(destination)) => {
+                Self::default().add_bytes(&source.octets()).add_bytes(&destination.octets())
             }
-            (IpAddr::V6(a), IpAddr::V6(b)) => {
-                Self::default().add_bytes(&a.octets()).add_bytes(&b.octets())
+            (IpAddr::V6(source), IpAddr::V6(destination)) => {
+                Self::default().add_bytes(&source.octets()).add_bytes(&destination.octets())
             }
             _ => Self::default(),
         };
+
         // A superframe's length may exceed 16 bits.
-        let (high, low) = ((length >> 16) as u16, length as u16);
-        sum.add_u16(u16::from(protocol)).add_u16(high).add_u16(low)
+        let length_high = (length >> 16) as u16;
+        let length_low = length as u16;
+        sum.add_u16(u16::from(protocol)).add_u16(length_high).add_u16(length_low)
     }
 
     /// Returns the folded sum in network byte order, as the kernel expects for a partial checksum.

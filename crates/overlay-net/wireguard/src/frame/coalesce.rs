@@ -4,8 +4,10 @@
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
-    ETH_HLEN, IPV6_HEADER_LEN, Segment, TCP, ip_addresses, read_bytes, read_u16, write_bytes,
+    ETH_HLEN, IPV6_HEADER_LEN, Segment, TCP, ip_addresses, read_bytes, read_u16,
+    update_ipv4_checksum, write_bytes,
 };
+use crate::frame::layout::{ipv4, ipv6, tcp};
 use crate::frame::virtio_net::{DATA_VALID, Gso, Header, NEEDS_CSUM};
 
 /// Maximum number of flows coalesced concurrently. A segment from an additional flow flushes the oldest superframe.
@@ -17,8 +19,6 @@ const MAX_SEGMENTS: usize = 1000;
 const MAX_PACKET_SIZE: usize = 65_535;
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
-/// Offset of the checksum in a TCP header.
-const CHECKSUM_OFFSET: usize = 16;
 
 /// Pending superframes, which borrow their frames without copying. The `out` callback of each method receives the virtio
 /// header and the buffers of every completed superframe.
@@ -52,22 +52,28 @@ impl<'a> Coalescer<'a> {
     ) {
         let single_header = partial_checksum.map_or(Header::default(), needs_csum_header);
         let Some(segment) = Segment::parse(frame) else {
-            return out(&single_header, &[frame]);
+            out(&single_header, &[frame]);
+            return;
         };
         let frame = &frame[..segment.end];
-        let matches_flow = |p: &Superframe<'_>| p.is_same_flow(frame, &segment);
-        let index = self.0.iter().position(matches_flow);
         let mergeable = is_mergeable(frame, &segment, partial_checksum);
-        if let Some(index) = index {
+
+        if let Some(index) = self.0.iter().position(|pending| pending.is_same_flow(frame, &segment))
+        {
             let pending = &mut self.0[index];
             if mergeable && pending.can_append(frame, &segment) {
-                return pending.append(frame, &segment);
+                pending.append(frame, &segment);
+                return;
             }
+            // The earlier segments of the flow must reach the kernel before this one.
             self.0.remove(index).emit(out);
         }
+
         if !mergeable {
-            return out(&single_header, &[frame]);
+            out(&single_header, &[frame]);
+            return;
         }
+
         if self.0.len() == MAX_FLOWS {
             self.0.remove(0).emit(out);
         }
@@ -76,7 +82,9 @@ impl<'a> Coalescer<'a> {
 
     /// Emits all pending superframes.
     pub fn flush(self, out: &mut impl FnMut(&Header, &[&[u8]])) {
-        self.0.into_iter().for_each(|pending| pending.emit(out));
+        for pending in self.0 {
+            pending.emit(out);
+        }
     }
 }
 
@@ -107,39 +115,68 @@ impl<'a> Superframe<'a> {
 
     /// Returns whether the addresses and ports match.
     fn is_same_flow(&self, frame: &[u8], segment: &Segment) -> bool {
-        segment.is_ipv6 == self.segment.is_ipv6
-            && if segment.is_ipv6 {
-                bytes_equal::<36>(self.first_frame, frame, ETH_HLEN + 8)
-            } else {
-                bytes_equal::<12>(self.first_frame, frame, ETH_HLEN + 12)
-            }
+        if segment.is_ipv6 != self.segment.is_ipv6 {
+            return false;
+        }
+
+        // The packets have no IP options, so the two ports directly follow the two addresses.
+        if segment.is_ipv6 {
+            bytes_equal::<{ 2 * 16 + 4 }>(self.first_frame, frame, ETH_HLEN + ipv6::SOURCE)
+        } else {
+            bytes_equal::<{ 2 * 4 + 4 }>(self.first_frame, frame, ETH_HLEN + ipv4::SOURCE)
+        }
     }
 
     /// Returns whether `segment` is next in sequence and differs only in fields that segmentation recomputes.
     fn can_append(&self, frame: &[u8], segment: &Segment) -> bool {
-        let (first, transport) = (self.first_frame, segment.tcp_start);
-        let payload_size = segment.end - segment.payload_start;
-        let ip_matches = if segment.is_ipv6 {
-            bytes_equal::<4>(first, frame, ETH_HLEN) && bytes_equal::<2>(first, frame, ETH_HLEN + 6)
-        } else {
-            // Compare the version, type of service, fragment bits and TTL.
-            bytes_equal::<2>(first, frame, ETH_HLEN) && bytes_equal::<4>(first, frame, ETH_HLEN + 6)
-        };
-        let options = transport + 18..segment.payload_start;
-        let max_size = MAX_PACKET_SIZE - if segment.is_ipv6 { 0 } else { 20 };
-        let total = self.length + payload_size - transport;
-        !(self.has_psh || self.has_short_tail || self.payloads.len() == MAX_SEGMENTS)
+        let is_terminated = self.has_psh || self.has_short_tail;
+        !is_terminated
             && segment.payload_start == self.segment.payload_start
-            && payload_size <= self.segment_size()
-            && total <= max_size
+            && self.has_space_for(segment)
             && sequence_number(frame, segment) == self.next_sequence
-            && bytes_equal::<ETH_HLEN>(first, frame, 0)
-            && ip_matches
-            // Compare the acknowledgment number, header length, window and options.
-            && bytes_equal::<5>(first, frame, transport + 8)
-            && bytes_equal::<2>(first, frame, transport + 14)
-            && first[options.clone()] == frame[options]
-            && (tcp_flags(first, segment) ^ tcp_flags(frame, segment)) & !PSH == 0
+            && bytes_equal::<ETH_HLEN>(self.first_frame, frame, 0)
+            && self.ip_header_matches(frame, segment)
+            && self.tcp_header_matches(frame, segment)
+    }
+
+    fn has_space_for(&self, segment: &Segment) -> bool {
+        let payload_size = segment.end - segment.payload_start;
+        let tcp_length = self.length - segment.tcp_start + payload_size;
+        // The length field of IPv4 includes the IP header, but that of IPv6 does not.
+        let max_tcp_length =
+            if segment.is_ipv6 { MAX_PACKET_SIZE } else { MAX_PACKET_SIZE - ipv4::HEADER_LEN };
+
+        self.payloads.len() < MAX_SEGMENTS
+            && payload_size <= self.segment_size()
+            && tcp_length <= max_tcp_length
+    }
+
+    fn ip_header_matches(&self, frame: &[u8], segment: &Segment) -> bool {
+        let first = self.first_frame;
+        if segment.is_ipv6 {
+            // The version, traffic class and flow label, then the next header and hop limit.
+            bytes_equal::<4>(first, frame, ETH_HLEN)
+                && bytes_equal::<2>(first, frame, ETH_HLEN + ipv6::NEXT_HEADER)
+        } else {
+            // The version and type of service, then the fragment bits, TTL and protocol.
+            bytes_equal::<2>(first, frame, ETH_HLEN)
+                && bytes_equal::<4>(first, frame, ETH_HLEN + ipv4::FRAGMENT)
+        }
+    }
+
+    /// Compares the fields after the sequence number, except for the checksum and the PSH flag. The
+    /// headers must have the same length.
+    fn tcp_header_matches(&self, frame: &[u8], segment: &Segment) -> bool {
+        let first = self.first_frame;
+        let Segment { tcp_start, payload_start, .. } = *segment;
+        let urgent_and_options = tcp_start + tcp::URGENT_POINTER..payload_start;
+        let differing_flags = tcp_flags(first, segment) ^ tcp_flags(frame, segment);
+
+        // The fifth byte is the data offset.
+        bytes_equal::<5>(first, frame, tcp_start + tcp::ACKNOWLEDGMENT)
+            && bytes_equal::<2>(first, frame, tcp_start + tcp::WINDOW)
+            && first[urgent_and_options.clone()] == frame[urgent_and_options]
+            && differing_flags & !PSH == 0
     }
 
     fn append(&mut self, frame: &'a [u8], segment: &Segment) {
@@ -153,12 +190,15 @@ impl<'a> Superframe<'a> {
 
     fn emit(self, out: &mut impl FnMut(&Header, &[&[u8]])) {
         if self.payloads.len() == 1 {
-            let verified = Header { flags: DATA_VALID, ..Header::default() };
-            return out(
-                &self.partial_checksum.map_or(verified, needs_csum_header),
-                &[self.first_frame],
-            );
+            let header = match self.partial_checksum {
+                Some(partial_checksum) => needs_csum_header(partial_checksum),
+                // `is_mergeable` has verified the checksum, so the kernel does not need to.
+                None => Header { flags: DATA_VALID, ..Header::default() },
+            };
+            out(&header, &[self.first_frame]);
+            return;
         }
+
         let (virtio_header, packet_headers) = self.superframe_headers();
         let mut parts: Vec<&[u8]> = self.payloads;
         parts.insert(0, &packet_headers);
@@ -168,36 +208,40 @@ impl<'a> Superframe<'a> {
     /// Builds the virtio and packet headers of the superframe.
     fn superframe_headers(&self) -> (Header, Vec<u8>) {
         let Segment { is_ipv6, tcp_start, payload_start, .. } = self.segment;
-        let (mut headers, length) =
-            (self.first_frame[..payload_start].to_vec(), self.length - ETH_HLEN);
+        let mut headers = self.first_frame[..payload_start].to_vec();
         if self.has_psh {
-            headers[tcp_start + 13] |= PSH;
+            headers[tcp_start + tcp::FLAGS] |= PSH;
         }
+
+        let ip_length = self.length - ETH_HLEN;
         if is_ipv6 {
+            let payload_length = (ip_length - IPV6_HEADER_LEN) as u16;
             write_bytes(
                 &mut headers,
-                ETH_HLEN + 4,
-                &((length - IPV6_HEADER_LEN) as u16).to_be_bytes(),
+                ETH_HLEN + ipv6::PAYLOAD_LENGTH,
+                &payload_length.to_be_bytes(),
             );
         } else {
-            write_bytes(&mut headers, ETH_HLEN + 2, &(length as u16).to_be_bytes());
-            write_bytes(&mut headers, ETH_HLEN + 10, &[0, 0]);
-            let checksum = Sum::default().add_bytes(&headers[ETH_HLEN..tcp_start]).finish();
-            write_bytes(&mut headers, ETH_HLEN + 10, &checksum);
+            let total_length = ip_length as u16;
+            write_bytes(&mut headers, ETH_HLEN + ipv4::TOTAL_LENGTH, &total_length.to_be_bytes());
+            update_ipv4_checksum(&mut headers, tcp_start);
         }
+
+        // With `NEEDS_CSUM`, the kernel expects the sum of the pseudo-header in the checksum field.
         if let Some((source, target)) = ip_addresses(&headers) {
             let partial = Sum::pseudo_header(source, target, TCP, self.length - tcp_start).fold();
-            write_bytes(&mut headers, tcp_start + CHECKSUM_OFFSET, &partial);
+            write_bytes(&mut headers, tcp_start + tcp::CHECKSUM, &partial);
         }
-        let header = Header {
+
+        let virtio_header = Header {
             flags: NEEDS_CSUM,
             gso: if is_ipv6 { Gso::Tcp6 } else { Gso::Tcp4 },
             hdr_len: payload_start as u16,
             gso_size: self.segment_size() as u16,
             csum_start: tcp_start as u16,
-            csum_offset: CHECKSUM_OFFSET as u16,
+            csum_offset: tcp::CHECKSUM as u16,
         };
-        (header, headers)
+        (virtio_header, headers)
     }
 }
 
@@ -212,20 +256,28 @@ fn is_mergeable(
     segment: &Segment,
     partial_checksum: Option<PartialChecksum>,
 ) -> bool {
-    let has_only_ack_or_psh =
-        tcp_flags(frame, segment) & !PSH == ACK && read_u16(frame, segment.tcp_start + 18) == 0;
+    let Segment { is_ipv6, tcp_start, payload_start, end } = *segment;
+    let has_only_ack_or_psh = tcp_flags(frame, segment) & !PSH == ACK;
+    let has_urgent_pointer = read_u16(frame, tcp_start + tcp::URGENT_POINTER) != 0;
+    if !has_only_ack_or_psh || has_urgent_pointer || payload_start == end {
+        return false;
+    }
+
+    // Merging replaces the checksums, so the kernel could no longer detect a corrupt segment.
+    if !is_ipv6 && !Sum::default().add_bytes(&frame[ETH_HLEN..tcp_start]).is_valid() {
+        return false;
+    }
+
     let Some((source, target)) = ip_addresses(frame) else { return false };
-    let tcp = &frame[segment.tcp_start..segment.end];
-    let is_ip_valid =
-        segment.is_ipv6 || Sum::default().add_bytes(&frame[ETH_HLEN..segment.tcp_start]).is_valid();
-    let is_checksum_valid = || match partial_checksum {
-        Some(partial) => {
-            usize::from(partial.start) == segment.tcp_start
-                && usize::from(partial.offset) == CHECKSUM_OFFSET
+    match partial_checksum {
+        Some(PartialChecksum { start, offset }) => {
+            usize::from(start) == tcp_start && usize::from(offset) == tcp::CHECKSUM
         }
-        None => Sum::pseudo_header(source, target, TCP, tcp.len()).add_bytes(tcp).is_valid(),
-    };
-    has_only_ack_or_psh && segment.end > segment.payload_start && is_ip_valid && is_checksum_valid()
+        None => {
+            let bytes = &frame[tcp_start..end];
+            Sum::pseudo_header(source, target, TCP, bytes.len()).add_bytes(bytes).is_valid()
+        }
+    }
 }
 
 /// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to a direct comparison.
@@ -234,11 +286,11 @@ fn bytes_equal<const N: usize>(left: &[u8], right: &[u8], offset: usize) -> bool
 }
 
 fn sequence_number(frame: &[u8], segment: &Segment) -> u32 {
-    read_bytes(frame, segment.tcp_start + 4).map_or(0, u32::from_be_bytes)
+    read_bytes(frame, segment.tcp_start + tcp::SEQUENCE).map_or(0, u32::from_be_bytes)
 }
 
 fn tcp_flags(frame: &[u8], segment: &Segment) -> u8 {
-    frame[segment.tcp_start + 13]
+    frame[segment.tcp_start + tcp::FLAGS]
 }
 
 #[cfg(test)]

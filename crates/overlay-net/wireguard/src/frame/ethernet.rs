@@ -1,6 +1,9 @@
 //! Bounds-checked accessors for Ethernet frame fields.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
+
+use crate::frame::checksum::Sum;
+use crate::frame::layout::{ipv4, ipv6, tcp};
 
 /// Ethernet header length in bytes, named as in Linux.
 pub const ETH_HLEN: usize = 14;
@@ -13,11 +16,10 @@ pub const UDP: u8 = 17;
 /// UDP header length in bytes.
 pub const UDP_HEADER_LEN: usize = 8;
 
+const ETHERTYPE_OFFSET: usize = 12;
 const ETHERTYPE_IPV4: [u8; 2] = [0x08, 0x00];
 const ETHERTYPE_IPV6: [u8; 2] = [0x86, 0xdd];
 const ETHERTYPE_ARP: [u8; 2] = [0x08, 0x06];
-/// Minimum IPv4 and TCP header length in bytes.
-const MIN_HEADER_LEN: usize = 20;
 /// Offset of the sender IP address in an ARP frame.
 const ARP_SENDER_OFFSET: usize = ETH_HLEN + 14;
 
@@ -48,17 +50,16 @@ pub fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
 
 /// Returns the source and destination IP addresses, or `None` if the frame does not contain an IP packet.
 pub fn ip_addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
-    match read_bytes(frame, 12)? {
+    match read_bytes(frame, ETHERTYPE_OFFSET)? {
         ETHERTYPE_IPV4 => {
-            let address_at =
-                |address_at| read_bytes::<4>(frame, address_at).map(Ipv4Addr::from).map(IpAddr::V4);
-            Some((address_at(ETH_HLEN + 12)?, address_at(ETH_HLEN + 16)?))
+            let source = read_bytes::<4>(frame, ETH_HLEN + ipv4::SOURCE)?;
+            let destination = read_bytes::<4>(frame, ETH_HLEN + ipv4::DESTINATION)?;
+            Some((source.into(), destination.into()))
         }
         ETHERTYPE_IPV6 => {
-            let address_at = |address_at| {
-                read_bytes::<16>(frame, address_at).map(Ipv6Addr::from).map(IpAddr::V6)
-            };
-            Some((address_at(ETH_HLEN + 8)?, address_at(ETH_HLEN + 24)?))
+            let source = read_bytes::<16>(frame, ETH_HLEN + ipv6::SOURCE)?;
+            let destination = read_bytes::<16>(frame, ETH_HLEN + ipv6::DESTINATION)?;
+            Some((source.into(), destination.into()))
         }
         _ => None,
     }
@@ -66,12 +67,22 @@ pub fn ip_addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
 
 /// Returns the sender's claimed IP address: the packet source, or the sender address of an ARP message.
 pub fn source_ip(frame: &[u8]) -> Option<IpAddr> {
-    match read_bytes(frame, 12)? {
-        ETHERTYPE_ARP => {
-            read_bytes::<4>(frame, ARP_SENDER_OFFSET).map(Ipv4Addr::from).map(IpAddr::V4)
-        }
+    match read_bytes(frame, ETHERTYPE_OFFSET)? {
+        ETHERTYPE_ARP => read_bytes::<4>(frame, ARP_SENDER_OFFSET).map(IpAddr::from),
         _ => ip_addresses(frame).map(|(source, _)| source),
     }
+}
+
+/// Returns whether the frame contains an IPv6 packet.
+pub(super) fn is_ipv6(frame: &[u8]) -> bool {
+    read_bytes(frame, ETHERTYPE_OFFSET) == Some(ETHERTYPE_IPV6)
+}
+
+/// Recomputes the checksum of the frame's IPv4 header, which ends at `transport_start`.
+pub(super) fn update_ipv4_checksum(frame: &mut [u8], transport_start: usize) {
+    write_bytes(frame, ETH_HLEN + ipv4::CHECKSUM, &[0, 0]);
+    let checksum = Sum::default().add_bytes(&frame[ETH_HLEN..transport_start]).finish();
+    write_bytes(frame, ETH_HLEN + ipv4::CHECKSUM, &checksum);
 }
 
 /// Offsets of a TCP segment within a frame.
@@ -91,31 +102,41 @@ impl Segment {
     /// Parses a TCP frame. Returns `None` for other protocols, fragments, and packets with IPv4 options or IPv6
     /// extension headers.
     pub fn parse(frame: &[u8]) -> Option<Self> {
-        let (is_ipv6, tcp_start, end) = match read_bytes(frame, 12)? {
+        let (is_ipv6, tcp_start, end) = match read_bytes(frame, ETHERTYPE_OFFSET)? {
             ETHERTYPE_IPV4 => {
-                let [version_and_ihl, _, length @ .., _, _, a, b, _, protocol] =
-                    read_bytes::<10>(frame, ETH_HLEN)?;
-                let fragment = u16::from_be_bytes([a, b]) & 0x3fff;
-                if version_and_ihl != 0x45 || fragment != 0 || protocol != TCP {
+                let header = read_bytes::<{ ipv4::HEADER_LEN }>(frame, ETH_HLEN)?;
+                let has_options = header[0] != ipv4::VERSION_AND_LENGTH;
+                let is_fragment = read_u16(&header, ipv4::FRAGMENT) & ipv4::FRAGMENT_MASK != 0;
+                if has_options || is_fragment || header[ipv4::PROTOCOL] != TCP {
                     return None;
                 }
-                let length = usize::from(u16::from_be_bytes(length));
-                (false, ETH_HLEN + MIN_HEADER_LEN, ETH_HLEN + length)
+
+                let total_length = usize::from(read_u16(&header, ipv4::TOTAL_LENGTH));
+                (false, ETH_HLEN + ipv4::HEADER_LEN, ETH_HLEN + total_length)
             }
             ETHERTYPE_IPV6 => {
-                let [length @ .., next_header] = read_bytes::<3>(frame, ETH_HLEN + 4)?;
-                if next_header != TCP {
+                if *frame.get(ETH_HLEN + ipv6::NEXT_HEADER)? != TCP {
                     return None;
                 }
-                let length = usize::from(u16::from_be_bytes(length));
-                (true, ETH_HLEN + IPV6_HEADER_LEN, ETH_HLEN + IPV6_HEADER_LEN + length)
+
+                let tcp_start = ETH_HLEN + IPV6_HEADER_LEN;
+                let payload_length = usize::from(read_u16(frame, ETH_HLEN + ipv6::PAYLOAD_LENGTH));
+                (true, tcp_start, tcp_start + payload_length)
             }
             _ => return None,
         };
-        let [offset] = read_bytes::<1>(frame, tcp_start + 12)?;
-        let header_len = usize::from(offset >> 4) * 4;
+
+        let header_len = tcp_header_len(frame, tcp_start)?;
         let payload_start = tcp_start + header_len;
-        (header_len >= MIN_HEADER_LEN && payload_start <= end && end <= frame.len())
-            .then_some(Self { is_ipv6, tcp_start, payload_start, end })
+        if header_len < tcp::MIN_HEADER_LEN || payload_start > end || end > frame.len() {
+            return None;
+        }
+        Some(Self { is_ipv6, tcp_start, payload_start, end })
     }
+}
+
+/// Returns the length in bytes that the TCP header at `tcp_start` claims to have.
+pub(super) fn tcp_header_len(frame: &[u8], tcp_start: usize) -> Option<usize> {
+    let words = *frame.get(tcp_start + tcp::DATA_OFFSET)? >> 4;
+    Some(usize::from(words) * 4)
 }

@@ -3,9 +3,10 @@
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
-    ETH_HLEN, IPV6_HEADER_LEN, TCP, UDP, UDP_HEADER_LEN, ip_addresses, read_bytes, read_u16,
-    write_bytes,
+    ETH_HLEN, IPV6_HEADER_LEN, TCP, UDP, UDP_HEADER_LEN, ip_addresses, is_ipv6, read_bytes,
+    read_u16, tcp_header_len, update_ipv4_checksum, write_bytes,
 };
+use crate::frame::layout::{ipv4, ipv6, tcp, udp};
 use crate::frame::virtio_net::{Gso, Header, NEEDS_CSUM};
 use crate::frame::vxlan;
 
@@ -13,10 +14,6 @@ use crate::frame::vxlan;
 const LAST_ONLY_FLAGS: u8 = 0x01 | 0x08;
 /// TCP flag CWR, which is set only on the first segment.
 const FIRST_ONLY_FLAGS: u8 = 0x80;
-/// Offset of the checksum in a TCP header.
-const TCP_CHECKSUM_OFFSET: usize = 16;
-/// Offset of the checksum in a UDP header.
-const UDP_CHECKSUM_OFFSET: usize = 6;
 
 /// Segments a frame in place. Each segment's headers overwrite the tail of the previous segment, which has already been
 /// encrypted.
@@ -70,17 +67,17 @@ impl<'a> Segmenter<'a> {
 
     /// Returns the next segment, including its headroom. This overwrites part of the previous segment.
     pub fn next_segment(&mut self) -> Option<&mut [u8]> {
-        let (index, template) = (self.next_index, &self.template);
+        let index = self.next_index;
+        let template = &self.template;
         if index == template.segment_count {
             return None;
         }
         self.next_index += 1;
+
+        // Shifting the start by whole payloads leaves space for the headroom and the headers
+        // directly before this segment's payload, so the payload is never copied.
         let start = index * template.payload_size;
-        let length = match template.segment_count {
-            1 => self.bytes.len(),
-            _ => self.headroom + template.bytes.len() + template.payload_size,
-        };
-        let end = (start + length).min(self.bytes.len());
+        let end = (start + self.headroom + self.max_len()).min(self.bytes.len());
         let segment = &mut self.bytes[start..end];
         template.write(index, &mut segment[self.headroom..]);
         Some(segment)
@@ -92,6 +89,7 @@ impl HeaderTemplate {
         if frame.len() < ETH_HLEN {
             return None;
         }
+
         let transport = usize::from(virtio.csum_start);
         let unsegmented =
             Self { bytes: Vec::new(), virtio, transport, payload_size: 0, segment_count: 1 };
@@ -100,20 +98,25 @@ impl HeaderTemplate {
             let is_valid = virtio.flags & NEEDS_CSUM == 0 || checksum_start + 2 <= frame.len();
             return is_valid.then_some(unsegmented);
         }
+
         let transport_header_len = match virtio.gso {
             Gso::Udp => UDP_HEADER_LEN,
-            _ => usize::from(*frame.get(transport + 12)? >> 4) * 4,
+            _ => tcp_header_len(frame, transport)?,
         };
-        let (payload, payload_size) =
-            (transport + transport_header_len, usize::from(virtio.gso_size));
-        let ip_header_len = if is_v6(frame) { IPV6_HEADER_LEN } else { 20 };
-        let is_tcp_header_truncated = virtio.gso != Gso::Udp && transport_header_len < 20;
-        let is_out_of_bounds = transport < ETH_HLEN + ip_header_len || payload > frame.len();
+        let payload_start = transport + transport_header_len;
+        let payload_size = usize::from(virtio.gso_size);
+
+        let ip_header_len = if is_ipv6(frame) { IPV6_HEADER_LEN } else { ipv4::HEADER_LEN };
+        let is_tcp_header_truncated =
+            virtio.gso != Gso::Udp && transport_header_len < tcp::MIN_HEADER_LEN;
+        let is_out_of_bounds = transport < ETH_HLEN + ip_header_len || payload_start > frame.len();
         if payload_size == 0 || is_tcp_header_truncated || is_out_of_bounds {
             return None;
         }
-        let segment_count = (frame.len() - payload).div_ceil(payload_size).max(1);
-        Some(Self { bytes: frame[..payload].to_vec(), payload_size, segment_count, ..unsegmented })
+
+        let bytes = frame[..payload_start].to_vec();
+        let segment_count = (frame.len() - payload_start).div_ceil(payload_size).max(1);
+        Some(Self { bytes, payload_size, segment_count, ..unsegmented })
     }
 
     fn partial_checksum(&self) -> Option<PartialChecksum> {
@@ -131,6 +134,7 @@ impl HeaderTemplate {
             }
             return;
         }
+
         frame[..self.bytes.len()].copy_from_slice(&self.bytes);
         self.update_ip_header(index, frame);
         match self.virtio.gso {
@@ -140,45 +144,53 @@ impl HeaderTemplate {
     }
 
     fn update_ip_header(&self, index: usize, frame: &mut [u8]) {
-        let length = frame.len() - ETH_HLEN;
-        if is_v6(frame) {
-            write_bytes(frame, ETH_HLEN + 4, &((length - IPV6_HEADER_LEN) as u16).to_be_bytes());
+        let ip_length = frame.len() - ETH_HLEN;
+        if is_ipv6(frame) {
+            let payload_length = (ip_length - IPV6_HEADER_LEN) as u16;
+            write_bytes(frame, ETH_HLEN + ipv6::PAYLOAD_LENGTH, &payload_length.to_be_bytes());
             return;
         }
-        write_bytes(frame, ETH_HLEN + 2, &(length as u16).to_be_bytes());
-        let identification = read_u16(frame, ETH_HLEN + 4).wrapping_add(index as u16);
-        write_bytes(frame, ETH_HLEN + 4, &identification.to_be_bytes());
-        write_bytes(frame, ETH_HLEN + 10, &[0, 0]);
-        let checksum = Sum::default().add_bytes(&frame[ETH_HLEN..self.transport]).finish();
-        write_bytes(frame, ETH_HLEN + 10, &checksum);
+
+        let identification =
+            read_u16(frame, ETH_HLEN + ipv4::IDENTIFICATION).wrapping_add(index as u16);
+        write_bytes(frame, ETH_HLEN + ipv4::TOTAL_LENGTH, &(ip_length as u16).to_be_bytes());
+        write_bytes(frame, ETH_HLEN + ipv4::IDENTIFICATION, &identification.to_be_bytes());
+        update_ipv4_checksum(frame, self.transport);
     }
 
     fn update_tcp_header(&self, index: usize, frame: &mut [u8]) {
-        let transport = self.transport;
-        let first = read_bytes(frame, transport + 4).map_or(0, u32::from_be_bytes);
-        let sequence = first.wrapping_add((index * self.payload_size) as u32);
-        write_bytes(frame, transport + 4, &sequence.to_be_bytes());
+        let sequence_offset = self.transport + tcp::SEQUENCE;
+        let first_sequence = read_bytes(frame, sequence_offset).map_or(0, u32::from_be_bytes);
+        let sequence = first_sequence.wrapping_add((index * self.payload_size) as u32);
+        write_bytes(frame, sequence_offset, &sequence.to_be_bytes());
+
+        let flags = &mut frame[self.transport + tcp::FLAGS];
         if index + 1 < self.segment_count {
-            frame[transport + 13] &= !LAST_ONLY_FLAGS;
+            *flags &= !LAST_ONLY_FLAGS;
         }
         if index > 0 {
-            frame[transport + 13] &= !FIRST_ONLY_FLAGS;
+            *flags &= !FIRST_ONLY_FLAGS;
         }
-        self.set_checksum(TCP, TCP_CHECKSUM_OFFSET, frame);
+
+        self.set_checksum(TCP, tcp::CHECKSUM, frame);
     }
 
     fn update_udp_header(&self, frame: &mut [u8]) {
         let length = (frame.len() - self.transport) as u16;
-        write_bytes(frame, self.transport + 4, &length.to_be_bytes());
-        self.set_checksum(UDP, UDP_CHECKSUM_OFFSET, frame);
+        write_bytes(frame, self.transport + udp::LENGTH, &length.to_be_bytes());
+        self.set_checksum(UDP, udp::CHECKSUM, frame);
     }
 
+    /// Writes the checksum at `offset` in the transport header. If the receiver completes the
+    /// checksum, it covers only the pseudo-header.
     fn set_checksum(&self, protocol: u8, offset: usize, frame: &mut [u8]) {
         let Some((source, target)) = ip_addresses(frame) else { return };
         let pseudo = Sum::pseudo_header(source, target, protocol, frame.len() - self.transport);
         if self.partial_checksum().is_some() {
-            return write_bytes(frame, self.transport + offset, &pseudo.fold());
+            write_bytes(frame, self.transport + offset, &pseudo.fold());
+            return;
         }
+
         write_bytes(frame, self.transport + offset, &[0, 0]);
         let checksum = wire_checksum(protocol, pseudo.add_bytes(&frame[self.transport..]).finish());
         write_bytes(frame, self.transport + offset, &checksum);
@@ -188,14 +200,10 @@ impl HeaderTemplate {
     fn complete_checksum(&self, frame: &mut [u8]) {
         let offset = usize::from(self.virtio.csum_offset);
         let sum = Sum::default().add_bytes(&frame[self.transport..]).finish();
-        let protocol = if offset == UDP_CHECKSUM_OFFSET { UDP } else { TCP };
+        let protocol = if offset == udp::CHECKSUM { UDP } else { TCP };
         let checksum = wire_checksum(protocol, sum);
         write_bytes(frame, self.transport + offset, &checksum);
     }
-}
-
-fn is_v6(frame: &[u8]) -> bool {
-    frame[12..ETH_HLEN] == [0x86, 0xdd]
 }
 
 /// Encodes a zero UDP checksum as 0xffff, because zero means "no checksum".

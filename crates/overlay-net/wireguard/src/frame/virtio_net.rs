@@ -47,22 +47,21 @@ pub struct Header {
 impl Header {
     /// Parses a header. Returns `None` for GSO types that are not enabled on the TAP device.
     pub fn parse(bytes: &[u8; HEADER_LEN]) -> Option<Self> {
-        let [flags, kind, a, b, c, d, e, f, g, h] = *bytes;
-        let gso = match kind & !GSO_ECN {
+        let gso = match bytes[1] & !GSO_ECN {
             GSO_NONE => Gso::None,
             GSO_TCPV4 => Gso::Tcp4,
             GSO_TCPV6 => Gso::Tcp6,
             GSO_UDP_L4 => Gso::Udp,
             _ => return None,
         };
-        let to_u16 = u16::from_ne_bytes;
+
         Some(Self {
-            flags,
+            flags: bytes[0],
             gso,
-            hdr_len: to_u16([a, b]),
-            gso_size: to_u16([c, d]),
-            csum_start: to_u16([e, f]),
-            csum_offset: to_u16([g, h]),
+            hdr_len: u16::from_ne_bytes([bytes[2], bytes[3]]),
+            gso_size: u16::from_ne_bytes([bytes[4], bytes[5]]),
+            csum_start: u16::from_ne_bytes([bytes[6], bytes[7]]),
+            csum_offset: u16::from_ne_bytes([bytes[8], bytes[9]]),
         })
     }
 
@@ -73,10 +72,14 @@ impl Header {
             Gso::Tcp6 => GSO_TCPV6,
             Gso::Udp => GSO_UDP_L4,
         };
-        let [a, b] = self.hdr_len.to_ne_bytes();
-        let [c, d] = self.gso_size.to_ne_bytes();
-        let [e, f] = self.csum_start.to_ne_bytes();
-        let [g, h] = self.csum_offset.to_ne_bytes();
-        [self.flags, kind, a, b, c, d, e, f, g, h]
+
+        let mut bytes = [0; HEADER_LEN];
+        bytes[0] = self.flags;
+        bytes[1] = kind;
+        bytes[2..4].copy_from_slice(&self.hdr_len.to_ne_bytes());
+        bytes[4..6].copy_from_slice(&self.gso_size.to_ne_bytes());
+        bytes[6..8].copy_from_slice(&self.csum_start.to_ne_bytes());
+        bytes[8..10].copy_from_slice(&self.csum_offset.to_ne_bytes());
+        bytes
     }
 }

@@ -4,11 +4,15 @@
 use std::net::Ipv4Addr;
 
 use crate::frame::checksum::{PartialChecksum, Sum};
-use crate::frame::ethernet::{UDP, macs, read_bytes, read_u16};
+use crate::frame::ethernet::{UDP, UDP_HEADER_LEN, macs, read_bytes, read_u16, write_bytes};
+use crate::frame::layout::{ipv4, tcp, udp};
 
 /// Length of the headers before the inner frame, in bytes.
-pub const HEADER_LEN: usize = IPV4_HEADER_LEN + 8 + 8;
-const IPV4_HEADER_LEN: usize = 20;
+pub const HEADER_LEN: usize = VXLAN_START + 8;
+// Offsets in the packet. The VXLAN header is a word of flags followed by a word with the VNI.
+const UDP_START: usize = ipv4::HEADER_LEN;
+const VXLAN_START: usize = UDP_START + UDP_HEADER_LEN;
+const VNI_START: usize = VXLAN_START + 4;
 /// VXLAN flags with only the "VNI present" bit set.
 const VNI_PRESENT_FLAGS: [u8; 4] = [0x08, 0, 0, 0];
 /// Flag in the second byte that requests remote checksum offload.
@@ -17,8 +21,8 @@ const REMOTE_CHECKSUM: u8 = 0x20;
 const START_MASK: u8 = 0x7f;
 const IS_UDP: u8 = 0x80;
 // Checksum offsets in the UDP and TCP headers.
-const UDP_CHECKSUM_OFFSET: u16 = 6;
-const TCP_CHECKSUM_OFFSET: u16 = 16;
+const UDP_CHECKSUM_OFFSET: u16 = udp::CHECKSUM as u16;
+const TCP_CHECKSUM_OFFSET: u16 = tcp::CHECKSUM as u16;
 const TTL: u8 = 64;
 /// Start of the dynamic port range (RFC 6335). Source ports are a flow hash within this range.
 const SOURCE_PORT_MIN: u16 = 0xc000;
@@ -60,58 +64,71 @@ pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
 impl Encapsulation {
     /// Writes the headers to the first [`HEADER_LEN`] bytes of `packet`, which are followed by the frame.
     pub fn write(&self, packet: &mut [u8]) {
-        let (total_len, udp_len) = (packet.len() as u16, (packet.len() - IPV4_HEADER_LEN) as u16);
         let mut header = [0; HEADER_LEN];
-        header[0] = 0x45;
-        header[2..4].copy_from_slice(&total_len.to_be_bytes());
-        header[8] = TTL;
-        header[9] = UDP;
-        header[12..16].copy_from_slice(&self.endpoints.source.octets());
-        header[16..20].copy_from_slice(&self.endpoints.destination.octets());
-        let checksum = Sum::default().add_bytes(&header[..IPV4_HEADER_LEN]).finish();
-        header[10..12].copy_from_slice(&checksum);
-        header[20..22].copy_from_slice(&(self.flow_hash | SOURCE_PORT_MIN).to_be_bytes());
-        header[22..24].copy_from_slice(&self.endpoints.port.to_be_bytes());
+
+        header[0] = ipv4::VERSION_AND_LENGTH;
+        write_bytes(&mut header, ipv4::TOTAL_LENGTH, &(packet.len() as u16).to_be_bytes());
+        header[ipv4::TTL] = TTL;
+        header[ipv4::PROTOCOL] = UDP;
+        write_bytes(&mut header, ipv4::SOURCE, &self.endpoints.source.octets());
+        write_bytes(&mut header, ipv4::DESTINATION, &self.endpoints.destination.octets());
+        let checksum = Sum::default().add_bytes(&header[..ipv4::HEADER_LEN]).finish();
+        write_bytes(&mut header, ipv4::CHECKSUM, &checksum);
+
         // The UDP checksum is left as 0 (disabled), because WireGuard authenticates the packet.
-        header[24..26].copy_from_slice(&udp_len.to_be_bytes());
-        header[28..32].copy_from_slice(&VNI_PRESENT_FLAGS);
-        header[32..36].copy_from_slice(&(self.vni << 8).to_be_bytes());
-        if let Some(PartialChecksum { start, offset }) = self.partial_checksum {
-            let protocol = if offset == UDP_CHECKSUM_OFFSET { IS_UDP } else { 0 };
-            header[29] = REMOTE_CHECKSUM;
-            header[35] = (start / 2) as u8 & START_MASK | protocol;
+        let source_port = self.flow_hash | SOURCE_PORT_MIN;
+        let destination_port = self.endpoints.port;
+        let udp_len = (packet.len() - UDP_START) as u16;
+        write_bytes(&mut header, UDP_START, &source_port.to_be_bytes());
+        write_bytes(
+            &mut header,
+            UDP_START + udp::DESTINATION_PORT,
+            &destination_port.to_be_bytes(),
+        );
+        write_bytes(&mut header, UDP_START + udp::LENGTH, &udp_len.to_be_bytes());
+
+        write_bytes(&mut header, VXLAN_START, &VNI_PRESENT_FLAGS);
+        write_bytes(&mut header, VNI_START, &(self.vni << 8).to_be_bytes());
+        if let Some(partial_checksum) = self.partial_checksum {
+            header[VXLAN_START + 1] = REMOTE_CHECKSUM;
+            header[VNI_START + 3] = encode_checksum_location(partial_checksum);
         }
+
         packet[..HEADER_LEN].copy_from_slice(&header);
     }
 }
 
-/// Decapsulates a packet from `endpoints.source` to `endpoints.target`. Returns `None` for any other packet.
+/// Decapsulates a packet from `endpoints.source` to `endpoints.destination`. Returns `None` for any
+/// other packet.
 pub fn decapsulate<'a>(endpoints: &Endpoints, packet: &'a [u8]) -> Option<InnerFrame<'a>> {
-    let [version, ..] = *packet else { return None };
-    let fragment = read_u16(packet, 6) & 0x3fff;
-    let is_expected = version == 0x45
-        && fragment == 0
-        && packet.get(9) == Some(&UDP)
-        && read_bytes(packet, 12) == Some(endpoints.source.octets())
-        && read_bytes(packet, 16) == Some(endpoints.destination.octets())
-        && read_u16(packet, 22) == endpoints.port;
-    // The VNI flag must be set. The reserved flags are ignored.
-    let [flags, extra_flags] = read_bytes::<2>(packet, 28)?;
-    if !is_expected || flags & VNI_PRESENT_FLAGS[0] == 0 {
+    let (header, frame) = packet.split_first_chunk::<HEADER_LEN>()?;
+    let is_expected = header[0] == ipv4::VERSION_AND_LENGTH
+        && read_u16(header, ipv4::FRAGMENT) & ipv4::FRAGMENT_MASK == 0
+        && header[ipv4::PROTOCOL] == UDP
+        && read_bytes(header, ipv4::SOURCE) == Some(endpoints.source.octets())
+        && read_bytes(header, ipv4::DESTINATION) == Some(endpoints.destination.octets())
+        && read_u16(header, UDP_START + udp::DESTINATION_PORT) == endpoints.port;
+    // The reserved flags are ignored.
+    let has_vni = header[VXLAN_START] & VNI_PRESENT_FLAGS[0] != 0;
+    if !is_expected || !has_vni || macs(frame).is_none() {
         return None;
     }
-    let [a, b, c, checksum_location] = read_bytes(packet, 32)?;
-    let frame = packet.get(HEADER_LEN..)?;
-    let partial_checksum = (extra_flags & REMOTE_CHECKSUM != 0).then(|| PartialChecksum {
-        start: u16::from(checksum_location & START_MASK) * 2,
-        offset: if checksum_location & IS_UDP != 0 {
-            UDP_CHECKSUM_OFFSET
-        } else {
-            TCP_CHECKSUM_OFFSET
-        },
-    });
-    let inner = InnerFrame { vni: u32::from_be_bytes([0, a, b, c]), frame, partial_checksum };
-    macs(frame).is_some().then_some(inner)
+
+    let vni = u32::from_be_bytes(read_bytes(header, VNI_START)?) >> 8;
+    let has_remote_checksum = header[VXLAN_START + 1] & REMOTE_CHECKSUM != 0;
+    let partial_checksum =
+        has_remote_checksum.then(|| decode_checksum_location(header[VNI_START + 3]));
+    Some(InnerFrame { vni, frame, partial_checksum })
+}
+
+fn encode_checksum_location(PartialChecksum { start, offset }: PartialChecksum) -> u8 {
+    let protocol = if offset == UDP_CHECKSUM_OFFSET { IS_UDP } else { 0 };
+    ((start / 2) as u8 & START_MASK) | protocol
+}
+
+fn decode_checksum_location(byte: u8) -> PartialChecksum {
+    let offset = if byte & IS_UDP != 0 { UDP_CHECKSUM_OFFSET } else { TCP_CHECKSUM_OFFSET };
+    PartialChecksum { start: u16::from(byte & START_MASK) * 2, offset }
 }
 
 #[cfg(test)]

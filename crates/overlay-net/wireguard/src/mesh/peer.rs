@@ -46,6 +46,7 @@ impl Peer {
                 received: Counter::default(),
             }),
         };
+
         let peer =
             Self { id: desired.id.clone(), address: desired.address, configured, tunnels, state };
         if old.is_some_and(|old| old.configured != configured) {

@@ -109,6 +109,7 @@ impl TunnelGuard<'_> {
             TunnResult::Done => Decrypted::Empty,
             TunnResult::Err(_) => return Decrypted::Rejected,
         };
+
         if !self.tunnel.is_ready() {
             self.update_ready();
         }
@@ -125,20 +126,19 @@ impl TunnelGuard<'_> {
 
     /// Advances the timers and returns a handshake or keepalive if one is due.
     pub fn update_timers<'b>(&mut self, out: &'b mut [u8]) -> Option<&'b [u8]> {
-        let (length, is_expired) = match self.tunn.update_timers(&mut out[..]) {
-            TunnResult::WriteToNetwork(bytes) => (bytes.len(), false),
-            // boringtun stops retrying after 90 s, but the peer may recover at any time.
-            TunnResult::Err(WireGuardError::ConnectionExpired) => (0, true),
-            _ => (0, false),
-        };
+        let result = self.tunn.update_timers(out);
         self.update_ready();
-        if is_expired {
-            return self.start_handshake(out);
+
+        match result {
+            TunnResult::WriteToNetwork(message) => {
+                // Borrow the message from `out` again, because the next arm also needs `out`.
+                let length = message.len();
+                Some(&out[..length])
+            }
+            // boringtun stops retrying after 90 s, but the peer may recover at any time.
+            TunnResult::Err(WireGuardError::ConnectionExpired) => self.start_handshake(out),
+            _ => None,
         }
-        if length == 0 {
-            return None;
-        }
-        Some(&out[..length])
     }
 
     /// Starts a handshake unless one is already in progress.

@@ -1,6 +1,6 @@
 //! Control socket for daemon requests.
 
-use std::io::{self, Write};
+use std::io::{self, PipeWriter, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -31,8 +31,10 @@ pub(super) fn serve(
     mut listener: UnixListener,
     process: &Arc<Process>,
 ) -> io::Result<()> {
+    // The thread that handles a stop request writes to this pipe to interrupt `poll`.
     let (stopped, stop_sender) = io::pipe()?;
     let stop_sender = Arc::new(stop_sender);
+
     while !process.is_stopped() {
         if !socket.exists()
             && let Ok(new_listener) = listen(socket)
@@ -40,24 +42,9 @@ pub(super) fn serve(
             tracing::warn!("control socket was removed; recreated it");
             listener = new_listener;
         }
+
         match listener.accept() {
-            Ok((stream, _)) => {
-                let (process, stop_sender) = (process.clone(), stop_sender.clone());
-                let run = move || {
-                    serve_connection(stream, &process);
-                    if process.is_stopped() {
-                        // This fails only if the listener has already returned.
-                        let _ = stop_sender.as_ref().write_all(&[0]);
-                    }
-                };
-                // The daemon reconnects if its connection is closed.
-                if let Err(error) = spawn_thread("control", run) {
-                    tracing::warn!(
-                        %error,
-                        "failed to spawn control connection thread"
-                    );
-                }
-            }
+            Ok((stream, _)) => spawn_connection(stream, process.clone(), stop_sender.clone()),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let sources = [listener.as_fd(), stopped.as_fd()];
@@ -76,23 +63,36 @@ pub(super) fn serve(
     Ok(())
 }
 
-fn serve_connection(mut stream: UnixStream, process: &Arc<Process>) {
-    let mut serve_requests = || -> io::Result<()> {
-        stream.set_nonblocking(false)?;
-        loop {
-            let (request, mut files) =
-                swarm_supervisor::ipc::receive_message::<Request>(&mut stream)?;
-            let response = process.handle(request, files.pop());
-            swarm_supervisor::ipc::send_message(&mut stream, &response, &[])?;
-            if process.is_stopped() {
-                return Ok(());
-            }
+fn spawn_connection(mut stream: UnixStream, process: Arc<Process>, stop_sender: Arc<PipeWriter>) {
+    let result = spawn_thread("control", move || {
+        // EOF is expected when the daemon exits.
+        if let Err(error) = serve_requests(&mut stream, &process)
+            && error.kind() != io::ErrorKind::UnexpectedEof
+        {
+            tracing::warn!(%error, "failed to serve control request");
         }
-    };
-    // EOF is expected when the daemon exits.
-    if let Err(error) = serve_requests()
-        && error.kind() != io::ErrorKind::UnexpectedEof
-    {
-        tracing::warn!(%error, "failed to serve control request");
+        drop(stream);
+
+        if process.is_stopped() {
+            // This fails only if the listener has already returned.
+            let _ = stop_sender.as_ref().write_all(&[0]);
+        }
+    });
+
+    // The daemon reconnects if its connection is closed.
+    if let Err(error) = result {
+        tracing::warn!(%error, "failed to spawn control connection thread");
+    }
+}
+
+fn serve_requests(stream: &mut UnixStream, process: &Process) -> io::Result<()> {
+    stream.set_nonblocking(false)?;
+    loop {
+        let (request, mut files) = swarm_supervisor::ipc::receive_message::<Request>(stream)?;
+        let response = process.handle(request, files.pop());
+        swarm_supervisor::ipc::send_message(stream, &response, &[])?;
+        if process.is_stopped() {
+            return Ok(());
+        }
     }
 }

@@ -7,6 +7,7 @@ use super::tap::SMALL_FRAME_SIZE;
 use super::{Config, Process};
 use crate::counters::DropReason;
 use crate::frame::coalesce::Coalescer;
+use crate::frame::ethernet::read_bytes;
 use crate::frame::virtio_net::Header;
 use crate::frame::vxlan::{self, Endpoints, InnerFrame};
 use crate::mesh::{Decrypted, Incoming, OVERHEAD, Peer, Tunnel, TunnelGuard};
@@ -43,14 +44,12 @@ impl<'a> Receiver<'a> {
     pub fn receive_batches(&mut self, max_batches: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);
+
         for _ in 0..max_batches {
             match udp::receive(self.socket, &mut buffer) {
                 Ok(Some(received)) => {
-                    self.handle_batch(
-                        &buffer[..received.length],
-                        received.datagram_size,
-                        received.from,
-                    );
+                    let bytes = &buffer[..received.length];
+                    self.handle_batch(bytes, received.datagram_size, received.from);
                     if received.length > SMALL_FRAME_SIZE {
                         break;
                     }
@@ -59,6 +58,7 @@ impl<'a> Receiver<'a> {
                 Err(error) => tracing::warn!(%error, "failed to receive packets from peers"),
             }
         }
+
         self.buffers.received = buffer;
     }
 
@@ -78,7 +78,10 @@ impl<'a> Receiver<'a> {
                     continue;
                 }
             };
-            let rest = std::iter::from_fn(|| datagrams.next_if(|d| is_data_for_tunnel(d, &tunnel)));
+
+            // Decrypt the following datagrams of the same tunnel under one lock.
+            let rest =
+                std::iter::from_fn(|| datagrams.next_if(|next| is_data_for_tunnel(next, &tunnel)));
             self.decrypt(&peer, &tunnel, std::iter::once(first).chain(rest), from);
             self.deliver(&config, &peer);
         }
@@ -93,13 +96,17 @@ impl<'a> Receiver<'a> {
         from: SocketAddr,
     ) {
         self.buffers.packets.clear();
-        let (mut session, mut start, mut is_authentic) = (tunnel.lock(), 0, false);
+        let mut session = tunnel.lock();
         let was_ready = tunnel.is_ready();
+
+        let mut start = 0;
+        let mut is_authentic = false;
         for datagram in datagrams {
             let needed = start + datagram.len() + OVERHEAD;
             if self.buffers.decrypted.len() < needed {
                 self.buffers.decrypted.resize(needed + MAX_BATCH_SIZE, 0);
             }
+
             match session.decrypt(from.ip(), datagram, &mut self.buffers.decrypted[start..]) {
                 Decrypted::Packet(packet) => {
                     let end = start + packet.len();
@@ -117,10 +124,14 @@ impl<'a> Receiver<'a> {
             }
             is_authentic = true;
         }
+
         if !was_ready && tunnel.is_ready() {
             self.send_queued(&mut session, from);
         }
         drop(session);
+
+        // Follow a peer whose address changes, such as one behind NAT. A datagram that failed
+        // authentication must not redirect the peer's traffic.
         if is_authentic && peer.endpoint() != from {
             tracing::info!(peer = peer.id, %from, "peer endpoint changed");
             peer.set_endpoint(from);
@@ -137,50 +148,76 @@ impl<'a> Receiver<'a> {
 
     /// Writes the decrypted packets to their networks' TAP devices.
     fn deliver(&self, config: &Config, peer: &Peer) {
-        let (process, Buffers { decrypted, packets, .. }) = (self.process, &*self.buffers);
         let Some(destination) = config.mesh.address else { return };
         let endpoints =
             Endpoints { source: peer.address, destination, port: config.mesh.vxlan_port };
-        let decapsulate = |packet: &Range<usize>| {
-            let inner = vxlan::decapsulate(&endpoints, &decrypted[packet.clone()]);
-            if inner.is_none() {
-                process.drops.increment(DropReason::Spoofed);
-            }
-            inner
-        };
-        let (mut inner_frames, mut total_bytes) =
-            (packets.iter().filter_map(decapsulate).peekable(), 0);
-        while let Some(first) = inner_frames.next() {
-            let vni = first.vni;
-            let rest = std::iter::from_fn(|| inner_frames.next_if(|next| next.vni == vni));
-            let frames =
-                std::iter::once(first).chain(rest).inspect(|item| total_bytes += item.frame.len());
-            let (Some(network), Some(tap)) = (config.networks.get(&vni), process.tap(vni)) else {
-                frames.for_each(|_| process.drops.increment(DropReason::UnknownNetwork));
-                continue;
-            };
-            let mut filter = network.source_filter(&peer.id);
-            let mut coalescer = Coalescer::default();
-            let mut write = |header: &Header, frame: &[&[u8]]| {
-                if !tap.write(header, frame) {
-                    process.drops.increment(DropReason::WriteError);
-                }
-            };
-            for InnerFrame { frame, partial_checksum, .. } in frames {
-                if filter.allows(frame) {
-                    coalescer.push((frame, partial_checksum), &mut write);
-                } else {
-                    process.drops.increment(DropReason::Spoofed);
-                }
-            }
-            coalescer.flush(&mut write);
+        let packets = &self.buffers.packets;
+        let mut frames = packets
+            .iter()
+            .filter_map(|packet| self.decapsulate(&endpoints, packet.clone()))
+            .peekable();
+
+        let mut total_bytes = 0;
+        while let Some(vni) = frames.peek().map(|frame| frame.vni) {
+            let same_network = std::iter::from_fn(|| frames.next_if(|frame| frame.vni == vni));
+            total_bytes += self.deliver_to_network(config, peer, vni, same_network);
         }
         peer.received().add(packets.len(), total_bytes);
+    }
+
+    /// Returns the frame in a decrypted packet. Any packet other than VXLAN between `endpoints`
+    /// counts as spoofed.
+    fn decapsulate(&self, endpoints: &Endpoints, packet: Range<usize>) -> Option<InnerFrame<'_>> {
+        let inner = vxlan::decapsulate(endpoints, &self.buffers.decrypted[packet]);
+        if inner.is_none() {
+            self.process.drops.increment(DropReason::Spoofed);
+        }
+        inner
+    }
+
+    /// Filters, coalesces and writes the frames of one network. Returns their total size in bytes,
+    /// including the dropped frames.
+    fn deliver_to_network<'f>(
+        &self,
+        config: &Config,
+        peer: &Peer,
+        vni: u32,
+        frames: impl Iterator<Item = InnerFrame<'f>>,
+    ) -> usize {
+        let drops = &self.process.drops;
+        let mut total_bytes = 0;
+
+        let (Some(network), Some(tap)) = (config.networks.get(&vni), self.process.tap(vni)) else {
+            for InnerFrame { frame, .. } in frames {
+                total_bytes += frame.len();
+                drops.increment(DropReason::UnknownNetwork);
+            }
+            return total_bytes;
+        };
+
+        let mut filter = network.source_filter(&peer.id);
+        let mut coalescer = Coalescer::default();
+        let mut write = |header: &Header, frame: &[&[u8]]| {
+            if !tap.write(header, frame) {
+                drops.increment(DropReason::WriteError);
+            }
+        };
+        for InnerFrame { frame, partial_checksum, .. } in frames {
+            total_bytes += frame.len();
+            if filter.allows(frame) {
+                coalescer.push((frame, partial_checksum), &mut write);
+            } else {
+                drops.increment(DropReason::Spoofed);
+            }
+        }
+        coalescer.flush(&mut write);
+
+        total_bytes
     }
 }
 
 /// Returns whether `datagram` is a transport data message for `tunnel`.
 fn is_data_for_tunnel(datagram: &[u8], tunnel: &Tunnel) -> bool {
-    let index = datagram.get(4..8).and_then(|b| b.try_into().ok()).map(u32::from_le_bytes);
-    datagram.starts_with(&MESSAGE_DATA) && index.map(|index| index >> 8) == Some(tunnel.index)
+    let Some(receiver_index) = read_bytes(datagram, MESSAGE_DATA.len()) else { return false };
+    datagram.starts_with(&MESSAGE_DATA) && u32::from_le_bytes(receiver_index) >> 8 == tunnel.index
 }

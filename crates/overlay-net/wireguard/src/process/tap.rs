@@ -62,6 +62,7 @@ impl Tap {
     ) -> bool {
         let mut buffer = std::mem::take(&mut sender.read_buffer);
         buffer.resize(HEADROOM + MAX_SUPERFRAME_SIZE, 0);
+
         let mut device_exists = true;
         for _ in 0..max_frames {
             match read(&self.file, &mut buffer[HEADROOM..]) {
@@ -82,6 +83,7 @@ impl Tap {
                 }
             }
         }
+
         sender.flush(process);
         sender.read_buffer = buffer;
         device_exists
@@ -100,7 +102,8 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Segments, encapsulates and encrypts a frame from the kernel.
+    /// Segments, encapsulates and encrypts a frame from the kernel. `bytes` consists of the
+    /// headroom, the virtio header and the frame.
     fn enqueue_frame(
         &mut self,
         process: &Process,
@@ -111,21 +114,24 @@ impl Sender {
         let header = header.ok_or(DropReason::Malformed)?;
         let frame = bytes.get(vxlan::HEADER_LEN..).ok_or(DropReason::Malformed)?;
         let (destination_mac, _) = macs(frame).ok_or(DropReason::Malformed)?;
-        let (length, flow_hash) = (frame.len(), flow_hash(frame));
-        let segmenter = Segmenter::new(header, bytes, vxlan::HEADER_LEN);
-        let mut segmenter = segmenter.ok_or(DropReason::Malformed)?;
+        let length = frame.len();
+        let flow_hash = flow_hash(frame);
+        let mut segmenter =
+            Segmenter::new(header, bytes, vxlan::HEADER_LEN).ok_or(DropReason::Malformed)?;
+
         let config = process.config();
         let network = config.networks.get(&vni).ok_or(DropReason::UnknownNetwork)?;
         let node = network.node_by_mac(destination_mac).ok_or(DropReason::UnknownDestination)?;
-        let (peer, source) = (config.mesh.peer(node), config.mesh.address);
-        let (Some(peer), Some(source)) = (peer, source) else {
-            return Err(DropReason::UnknownPeer);
-        };
+        let peer = config.mesh.peer(node).ok_or(DropReason::UnknownPeer)?;
+        let source = config.mesh.address.ok_or(DropReason::UnknownPeer)?;
+
+        // All pending datagrams have the same destination.
         let to = peer.endpoint();
         if self.destination != Some(to) {
             self.flush(process);
             self.destination = Some(to);
         }
+
         let endpoints =
             Endpoints { source, destination: peer.address, port: config.mesh.vxlan_port };
         let partial_checksum = segmenter.partial_checksum();
@@ -143,11 +149,13 @@ impl Sender {
         encapsulation: &Encapsulation,
     ) -> Result<(), DropReason> {
         let tunnel = peer.best_tunnel().ok_or(DropReason::UnknownPeer)?;
+
         let max_datagram_len = vxlan::HEADER_LEN + segmenter.max_len() + OVERHEAD;
         let needed = self.encrypted_len + segmenter.count() * max_datagram_len;
         if self.encrypted.len() < needed {
             self.encrypted.resize(needed, 0);
         }
+
         let mut session = tunnel.lock();
         while let Some(packet) = segmenter.next_segment() {
             encapsulation.write(packet);
@@ -164,16 +172,18 @@ impl Sender {
 
     /// Sends the pending datagrams.
     fn flush(&mut self, process: &Process) {
-        let target = self.destination.zip(process.socket());
+        let socket = process.socket();
         for batch in self.batches.iter() {
             let bytes = &self.encrypted[batch.start..batch.end];
-            let target = target.as_ref();
-            if !target
-                .is_some_and(|(to, socket)| udp::send(socket, *to, bytes, batch.datagram_size))
-            {
+            let is_sent = match (&socket, self.destination) {
+                (Some(socket), Some(to)) => udp::send(socket, to, bytes, batch.datagram_size),
+                _ => false,
+            };
+            if !is_sent {
                 process.drops.increment(DropReason::SendError);
             }
         }
+
         self.batches.clear();
         self.encrypted_len = 0;
     }
@@ -185,5 +195,5 @@ fn flow_hash(frame: &[u8]) -> u16 {
     let mut hasher = FnvHasher::default();
     hasher.write(&frame[end.min(FLOW_START)..end]);
     let hash = hasher.finish();
-    (hash ^ hash >> 32) as u16
+    (hash ^ (hash >> 32)) as u16
 }

@@ -18,6 +18,7 @@ const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
 pub fn run(process: &Arc<Process>) {
     while !process.is_stopped() {
         thread::sleep(TICK_INTERVAL);
+
         let config = process.config();
         for peer in config.mesh.peers() {
             update_peer_timers(process, peer);
@@ -50,8 +51,10 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
 /// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because the
 /// most recent one may be an expired NAT mapping. Lost messages are retransmitted later.
 fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
-    let (endpoint, configured) = (peer.endpoint(), peer.configured_endpoint());
+    let endpoint = peer.endpoint();
     udp::send(socket, endpoint, bytes, bytes.len());
+
+    let configured = peer.configured_endpoint();
     if endpoint != configured && bytes.starts_with(&MESSAGE_HANDSHAKE_INIT) {
         udp::send(socket, configured, bytes, bytes.len());
     }

@@ -72,7 +72,7 @@ impl Workers {
 
     /// Returns the epoll instance for a network. With multiple workers, the first one serves only the UDP socket.
     fn epoll_for(&self, vni: u32) -> &Epoll {
-        let tap_workers = &self.0[self.0.len().min(2) - 1..];
+        let tap_workers = if self.0.len() > 1 { &self.0[1..] } else { &self.0[..] };
         &tap_workers[vni as usize % tap_workers.len()]
     }
 }
@@ -82,24 +82,28 @@ fn run(process: &Arc<Process>, index: usize) {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "failed to raise worker priority");
     }
-    let (mut sender, mut buffers) = (Sender::default(), Buffers::default());
+
+    let epoll = &process.workers.0[index];
+    let mut sender = Sender::default();
+    let mut buffers = Buffers::default();
     let mut events = [EpollEvent::empty(); MAX_EVENTS];
     while !process.is_stopped() {
-        let event_count =
-            match process.workers.0[index].wait(&mut events, EpollTimeout::from(POLL_TIMEOUT_MS)) {
-                Ok(ready) => ready,
-                Err(Errno::EINTR) => 0,
-                Err(error) => {
-                    tracing::error!(%error, "failed to wait for packets; worker exiting");
-                    return;
-                }
-            };
+        let event_count = match epoll.wait(&mut events, EpollTimeout::from(POLL_TIMEOUT_MS)) {
+            Ok(ready) => ready,
+            Err(Errno::EINTR) => 0,
+            Err(error) => {
+                tracing::error!(%error, "failed to wait for packets; worker exiting");
+                return;
+            }
+        };
+
         for event in &events[..event_count] {
             if event.data() == SOCKET_TOKEN {
                 let Some(socket) = process.socket() else { continue };
                 Receiver::new(process, &socket, &mut buffers).receive_batches(PACKETS_PER_TURN);
                 continue;
             }
+
             let Ok(vni) = u32::try_from(event.data()) else { continue };
             let Some(tap) = process.tap(vni) else { continue };
             if !tap.forward_frames(process, &mut sender, PACKETS_PER_TURN) {
