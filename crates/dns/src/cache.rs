@@ -14,7 +14,7 @@ use hickory_proto::rr::RecordType;
 use parking_lot::Mutex;
 
 use crate::handler::Transport;
-use crate::message::{HEADER_BYTES, RecordFields, TRUNCATED_BIT, question, records};
+use crate::message::{HEADER_BYTES, ID_BYTES, RecordFields, TRUNCATED_BIT, question, records};
 
 /// Maximum number of entries. Limits memory usage to a few megabytes; the containers on a node rarely query more than a
 /// thousand names.
@@ -66,14 +66,16 @@ impl Cache {
         let table = self.0.lock();
         let entry = table.entries.get(&key).filter(|entry| now < entry.expires_at)?;
         let mut reply = entry.reply.clone();
+
         let age =
             u32::try_from(now.duration_since(entry.inserted_at).as_secs()).unwrap_or(u32::MAX);
-        for offset in &entry.ttl_offsets {
-            let remaining = read_u32(&reply, *offset)?.saturating_sub(age);
-            reply[*offset..*offset + 4].copy_from_slice(&remaining.to_be_bytes());
+        for &offset in &entry.ttl_offsets {
+            let remaining = read_u32(&reply, offset)?.saturating_sub(age);
+            reply[offset..offset + 4].copy_from_slice(&remaining.to_be_bytes());
         }
+
         // Copy the ID and the question from the current query. Some clients verify that the case of the name is preserved.
-        reply[..2].copy_from_slice(&query[..2]);
+        reply[..ID_BYTES].copy_from_slice(&query[..ID_BYTES]);
         let question_bytes = question(query)?;
         reply[HEADER_BYTES..HEADER_BYTES + question_bytes.len()].copy_from_slice(question_bytes);
         Some(reply)
@@ -89,12 +91,12 @@ impl Cache {
         now: Instant,
     ) {
         let Some(key) = Key::new(upstreams, transport, query) else { return };
-        let same_question = question(reply).is_some_and(|reply_question| {
-            question(query).is_some_and(|q| reply_question.eq_ignore_ascii_case(q))
-        });
-        let Some((ttl_offsets, lifetime)) = cache_lifetime(reply).filter(|_| same_question) else {
+        let (Some(asked), Some(answered)) = (question(query), question(reply)) else { return };
+        if !answered.eq_ignore_ascii_case(asked) {
             return;
-        };
+        }
+        let Some((ttl_offsets, lifetime)) = cache_lifetime(reply) else { return };
+
         let entry = Entry {
             reply: reply.to_vec(),
             ttl_offsets,
@@ -112,6 +114,7 @@ impl Table {
         if self.entries.insert(key.clone(), entry).is_some() {
             return;
         }
+
         self.insertion_order.push_back(key);
         while let Some(oldest) = self.insertion_order.front() {
             let is_expired = self.entries.get(oldest).is_none_or(|entry| entry.expires_at <= now);
@@ -128,8 +131,10 @@ impl Key {
     /// Returns `None` unless the query contains a question.
     fn new(upstreams: &Arc<[SocketAddr]>, transport: Transport, query: &[u8]) -> Option<Self> {
         let question_len = question(query)?.len();
-        let mut query = query.get(2..)?.to_vec();
-        query[HEADER_BYTES - 2..HEADER_BYTES - 2 + question_len].make_ascii_lowercase();
+        let question_start = HEADER_BYTES - ID_BYTES;
+        let mut query = query.get(ID_BYTES..)?.to_vec();
+        query[question_start..question_start + question_len].make_ascii_lowercase();
+
         let over_tcp = transport == Transport::Tcp;
         Some(Self { upstreams: Arc::clone(upstreams), over_tcp, query })
     }
@@ -146,28 +151,32 @@ fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     if !is_cacheable || reply.len() > MAX_REPLY_SIZE || reply[2] & TRUNCATED_BIT != 0 {
         return None;
     }
-    let has_answers = reply.get(6..8)? != [0, 0];
+
     let mut ttl_offsets = Vec::new();
     let mut min_ttl: Option<u32> = None;
     let mut negative_ttl: Option<u32> = None;
-    for record in records(reply)? {
-        let RecordFields { record_type, ttl_offset, rdata } = record;
+    for RecordFields { record_type, ttl_offset, rdata } in records(reply)? {
         // OPT records use the TTL field for flags.
         if record_type == u16::from(RecordType::OPT) {
             continue;
         }
+
         let ttl = read_u32(reply, ttl_offset)?;
         ttl_offsets.push(ttl_offset);
-        min_ttl = Some(min_ttl.map_or(ttl, |s| s.min(ttl)));
+        min_ttl = Some(min_ttl.unwrap_or(ttl).min(ttl));
         if record_type == u16::from(RecordType::SOA) {
+            // The minimum is the last field of an SOA record.
             negative_ttl = read_u32(rdata, rdata.len().checked_sub(4)?);
         }
     }
+
     let mut seconds = min_ttl?;
+    let has_answers = reply.get(6..8)? != [0, 0];
     if !has_answers || code == ResponseCode::NXDomain.low() {
         // The SOA minimum field limits the negative caching TTL.
         seconds = seconds.min(negative_ttl?);
     }
+
     let lifetime = Duration::from_secs(seconds.into()).min(MAX_AGE);
     (!lifetime.is_zero()).then_some((ttl_offsets, lifetime))
 }

@@ -27,6 +27,7 @@ impl Catalog {
     pub fn set_zone(&self, network_id: &str, zone: Zone) {
         let scoped = zone.stacks().map(|(stack, scoped)| (stack.clone(), Arc::new(scoped.clone())));
         let entry = Entry { stack_zones: Arc::new(scoped.collect()), zone: Arc::new(zone) };
+
         self.table.rcu(|table| {
             let mut table = Table::clone(table);
             table.insert(network_id.to_owned(), entry.clone());
@@ -53,10 +54,12 @@ impl Catalog {
     /// fallback zones.
     pub fn visible_zones(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
-        let entries = || network_ids.iter().filter_map(|id| table.get(id));
-        let scoped = entries().filter_map(|entry| entry.stack_zones.get(stack));
-        let fallback = entries().filter_map(|entry| entry.stack_zones.get(FALLBACK_STACK));
-        scoped.chain(entries().map(|entry| &entry.zone)).chain(fallback).cloned().collect()
+        let entries = network_ids.iter().filter_map(|id| table.get(id));
+
+        let scoped = entries.clone().filter_map(|entry| entry.stack_zones.get(stack));
+        let networks = entries.clone().map(|entry| &entry.zone);
+        let fallback = entries.filter_map(|entry| entry.stack_zones.get(FALLBACK_STACK));
+        scoped.chain(networks).chain(fallback).cloned().collect()
     }
 
     /// Returns the IDs of all networks that have a zone.

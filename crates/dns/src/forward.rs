@@ -36,53 +36,73 @@ pub async fn forward(
     upstreams: &[SocketAddr],
 ) -> Option<Vec<u8>> {
     let deadline = Instant::now() + FORWARD_TIMEOUT;
-    let candidates = upstreams.iter().take(MAX_UPSTREAMS);
-    let mut servers: VecDeque<Upstream> =
-        candidates.map(|upstream| (*upstream, transport)).collect();
-    let (mut in_flight, mut last_error_reply) = (JoinSet::new(), None);
+    let mut pending: VecDeque<Upstream> = upstreams
+        .iter()
+        .take(MAX_UPSTREAMS)
+        .map(|&address| Upstream { address, transport })
+        .collect();
+    let mut in_flight = JoinSet::new();
+    let mut last_error_reply = None;
+
     loop {
-        let server = servers.pop_front();
-        let wait_until = match server {
+        // Each round adds one server. The earlier queries keep running and can still win.
+        let started = pending.pop_front();
+        let wait_until = match started {
             Some(server) => {
                 in_flight.spawn(exchange(query.to_vec(), server));
                 deadline.min(Instant::now() + NEXT_SERVER_DELAY)
             }
             None => deadline,
         };
-        let unresponsive = match timeout_at(wait_until, in_flight.join_next()).await {
-            Ok(Some(Ok((_, Ok(reply))))) if !is_failure(&reply) => {
-                return truncate_to_client_limit(reply, query, transport);
+
+        let Ok(finished) = timeout_at(wait_until, in_flight.join_next()).await else {
+            if wait_until == deadline {
+                break;
             }
-            Ok(Some(Ok((_, Ok(reply))))) => {
-                last_error_reply = Some(reply);
-                None
-            }
-            Ok(Some(Ok((server, Err(error))))) => {
-                tracing::debug!(upstream = %server.0, %error, "upstream DNS query failed");
-                Some(server)
-            }
-            // The task panicked; another server may still respond.
-            Ok(Some(Err(_))) => None,
-            Ok(None) => break,
-            Err(_) if wait_until == deadline => break,
-            Err(_) => server,
+            pending.extend(started.and_then(Upstream::tcp_fallback));
+            continue;
         };
-        if let Some((upstream, Transport::Udp)) = unresponsive {
-            servers.push_back((upstream, Transport::Tcp));
+        // Every server has been tried and has failed.
+        let Some(finished) = finished else { break };
+        // The task panicked; another server may still respond.
+        let Ok((server, result)) = finished else { continue };
+
+        match result {
+            Ok(reply) if is_failure(&reply) => last_error_reply = Some(reply),
+            Ok(reply) => return truncate_to_client_limit(reply, query, transport),
+            Err(error) => {
+                tracing::debug!(upstream = %server.address, %error, "upstream DNS query failed");
+                pending.extend(server.tcp_fallback());
+            }
         }
     }
+
     last_error_reply
         .and_then(|reply| truncate_to_client_limit(reply, query, transport))
         .or_else(|| error_response(query, ResponseCode::ServFail))
 }
 
-/// Address and transport of an upstream server.
-type Upstream = (SocketAddr, Transport);
+/// An upstream server and the transport to query it with.
+#[derive(Clone, Copy)]
+struct Upstream {
+    address: SocketAddr,
+    transport: Transport,
+}
+
+impl Upstream {
+    /// Returns the same server over TCP, unless this already was the TCP attempt.
+    fn tcp_fallback(self) -> Option<Self> {
+        match self.transport {
+            Transport::Udp => Some(Self { transport: Transport::Tcp, ..self }),
+            Transport::Tcp => None,
+        }
+    }
+}
 
 async fn exchange(query: Vec<u8>, server: Upstream) -> (Upstream, std::io::Result<Vec<u8>>) {
-    let reply = match server {
-        (upstream, Transport::Udp) => query_udp(&query, upstream).await,
-        (upstream, Transport::Tcp) => query_tcp(&query, upstream).await,
+    let reply = match server.transport {
+        Transport::Udp => query_udp(&query, server.address).await,
+        Transport::Tcp => query_tcp(&query, server.address).await,
     };
     (server, reply)
 }
@@ -101,8 +121,10 @@ async fn query_udp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8
     };
     let socket = UdpSocket::bind(bind_addr).await?;
     socket.connect(upstream).await?;
+
     let request = with_id(query, rand::random());
     socket.send(&request).await?;
+
     let mut buffer = vec![0; MAX_DATAGRAM];
     loop {
         let size = socket.recv(&mut buffer).await?;
@@ -116,6 +138,7 @@ async fn query_tcp(query: &[u8], upstream: SocketAddr) -> std::io::Result<Vec<u8
     let mut stream = TcpStream::connect(upstream).await?;
     let request = with_id(query, rand::random());
     write_message(&mut stream, &request).await?;
+
     let reply = read_message(&mut stream).await?;
     if !is_reply_to(&reply, &request) {
         return Err(std::io::Error::other("upstream response does not match the query"));
@@ -159,6 +182,7 @@ fn is_reply_to(reply: &[u8], query: &[u8]) -> bool {
     {
         return false;
     }
+
     match (question(reply), question(query)) {
         (Some(actual), Some(expected)) => actual.eq_ignore_ascii_case(expected),
         (None, _) => is_failure(reply),

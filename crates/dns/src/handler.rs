@@ -73,6 +73,7 @@ fn handle_query_slow(
                 .map_or(Decision::Drop, Decision::Reply);
         }
     };
+
     let Some(resolved) = resolve(&request, zones, ndots, rng) else { return Decision::Forward };
     let max_bytes = match transport {
         Transport::Udp => request.max_payload().min(MAX_UDP_PAYLOAD),
@@ -87,10 +88,12 @@ pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     if let Ok(request) = Message::from_bytes(query) {
         return encode_response(&request, code.into(), u16::MAX);
     }
+
     let header = query.get(..HEADER_BYTES)?;
     if header[2] & RESPONSE_BIT != 0 {
         return None;
     }
+
     let mut reply =
         Message::error_msg(u16::from_be_bytes([header[0], header[1]]), OpCode::Query, code);
     reply.metadata.recursion_available = true;
@@ -108,6 +111,7 @@ pub(crate) fn truncate_to_client_limit(
         Ok(request) if transport == Transport::Udp => usize::from(request.max_payload()),
         _ => usize::from(u16::MAX),
     };
+
     if reply.len() <= limit {
         return Some(reply);
     }
@@ -151,8 +155,9 @@ fn resolve(
     if question.query_class() != DNSClass::IN {
         return None;
     }
+
     let name = question.name().to_ascii();
-    Some(match lookup(zones, &name, question.query_type()) {
+    let resolution = match lookup(zones, &name, question.query_type()) {
         LookupResult::Unknown if ndots > 0 && is_single_label_address_query(question) => {
             ResponseCode::NXDomain.into()
         }
@@ -161,12 +166,14 @@ fn resolve(
         LookupResult::NoData => ResponseCode::NoError.into(),
         LookupResult::Ptr(target) => ptr_records(question, &target).into(),
         LookupResult::Srv(targets) => srv_records(question, targets, rng),
-        LookupResult::Addresses(mut list) => {
-            shuffle(&mut list, rng);
-            let records = list.into_iter().map(|a| address_record(question.name(), a));
+        LookupResult::Addresses(mut addresses) => {
+            shuffle(&mut addresses, rng);
+            let records =
+                addresses.into_iter().map(|address| address_record(question.name(), address));
             records.collect::<Vec<_>>().into()
         }
-    })
+    };
+    Some(resolution)
 }
 
 fn is_single_label_address_query(question: &Query) -> bool {
@@ -187,8 +194,8 @@ fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
     }
 }
 
-fn address_record(name: &Name, address_record: IpAddr) -> Record {
-    let data = match address_record {
+fn address_record(name: &Name, address: IpAddr) -> Record {
+    let data = match address {
         IpAddr::V4(v4) => RData::A(A(v4)),
         IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
     };
@@ -203,19 +210,22 @@ fn parse_fqdn(text: &str) -> Option<Name> {
 }
 
 fn ptr_records(question: &Query, target: &str) -> Vec<Record> {
-    let target = parse_fqdn(target).map(|name| RData::PTR(PTR(name)));
-    let record = |data| Record::from_rdata(question.name().clone(), TTL_SECONDS, data);
-    target.map(record).into_iter().collect()
+    let Some(target) = parse_fqdn(target) else { return Vec::new() };
+    vec![Record::from_rdata(question.name().clone(), TTL_SECONDS, RData::PTR(PTR(target)))]
 }
 
 /// Builds SRV records with equal priority and weight. Target addresses are included in the additional section to avoid a
 /// second query.
 fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolution {
     shuffle(&mut targets, rng);
+
     let mut resolved = Resolution::from(ResponseCode::NoError);
     for target in targets {
         let Some(host) = parse_fqdn(&target.host) else { continue };
-        resolved.additionals.extend(target.addresses.iter().map(|a| address_record(&host, *a)));
+        for &address in &target.addresses {
+            resolved.additionals.push(address_record(&host, address));
+        }
+
         let data = RData::SRV(SRV::new(0, 0, target.port, host));
         resolved.answers.push(Record::from_rdata(question.name().clone(), TTL_SECONDS, data));
     }
@@ -230,11 +240,13 @@ fn encode_response(request: &Message, resolved: Resolution, max_bytes: u16) -> O
     reply.queries = request.queries.clone();
     reply.answers = resolved.answers;
     reply.additionals = resolved.additionals;
+
     if request.edns.is_some() {
         let mut edns = Edns::new();
         edns.set_max_payload(MAX_UDP_PAYLOAD);
         reply.edns = Some(edns);
     }
+
     let mut bytes = Vec::with_capacity(128);
     let mut encoder = BinEncoder::new(&mut bytes);
     encoder.set_max_size(max_bytes);

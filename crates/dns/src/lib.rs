@@ -12,7 +12,7 @@
 //! - [`forward`]: query forwarding to upstream servers.
 //! - [`cache`]: TTL-based cache of upstream responses (no I/O).
 //! - [`resolver`]: per-container UDP and TCP listeners.
-//! - [`process`]: the server process, which runs all resolvers and PROXY protocol relays (`swarm-proxy`) on a node.
+//! - [`process`]: the server process, which runs all resolvers and PROXY protocol relays on a node.
 //! - [`protocol`]: control protocol between the daemon and the server.
 //! - [`supervisor`]: process supervision in the daemon.
 //! - [`resolv_conf`], [`host_config`]: resolver configuration for containers and the host.

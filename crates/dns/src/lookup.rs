@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hickory_proto::rr::{Name, RecordType};
 
-use crate::zone::{SrvRecord, Zone};
+use crate::zone::{Claim, Zone};
 
 /// Result of a name lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,18 +48,11 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
     if name.starts_with('_') {
         return lookup_srv(zones, &name, kind);
     }
-    match lookup_addresses(zones, &name) {
-        None => LookupResult::Unknown,
-        Some(addresses) => {
-            let matching: Vec<IpAddr> =
-                addresses.iter().copied().filter(|a| matches_record_type(kind, *a)).collect();
-            if matching.is_empty() {
-                LookupResult::NoData
-            } else {
-                LookupResult::Addresses(matching)
-            }
-        }
-    }
+
+    let Some(addresses) = lookup_addresses(zones, &name) else { return LookupResult::Unknown };
+    let matching: Vec<IpAddr> =
+        addresses.iter().copied().filter(|address| matches_record_type(kind, *address)).collect();
+    if matching.is_empty() { LookupResult::NoData } else { LookupResult::Addresses(matching) }
 }
 
 /// Returns the addresses of a service or task. If there is none, returns the addresses of the attached container with
@@ -67,15 +60,28 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
 fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
     let entry = find_in_zones(zones, name, Zone::addresses);
     // A name in a fallback zone is not owned by the service, so it must not shadow an attached container.
-    if let Some((_, addresses)) = entry.filter(|(zone, _)| !zone.is_fallback()) {
+    if let Some((zone, addresses)) = entry
+        && !zone.is_fallback()
+    {
         return Some(addresses);
     }
-    let claims = zones.iter().filter_map(|zone| {
-        let unqualified = || name.strip_suffix(zone.network())?.strip_suffix('.');
-        zone.attached_claim(name).or_else(|| zone.attached_claim(unqualified()?))
-    });
-    let best = claims.min_by_key(|claim| claim.rank).map(|claim| claim.addresses.as_slice());
-    best.or(entry.map(|(_, addresses)| addresses))
+
+    let claims = zones.iter().filter_map(|zone| find_claim(zone, name));
+    if let Some(best) = claims.min_by_key(|claim| claim.rank) {
+        return Some(&best.addresses);
+    }
+
+    entry.map(|(_, fallback_addresses)| fallback_addresses)
+}
+
+/// Returns an attached container's claim to `name`, which may have the form `<name>.<network>`.
+fn find_claim<'z>(zone: &'z Zone, name: &str) -> Option<&'z Claim> {
+    if let Some(claim) = zone.attached_claim(name) {
+        return Some(claim);
+    }
+
+    let unqualified = name.strip_suffix(zone.network())?.strip_suffix('.')?;
+    zone.attached_claim(unqualified)
 }
 
 /// Returns the first zone that contains `name`, together with the result of `get`. If no zone contains the full name,
@@ -85,34 +91,41 @@ fn find_in_zones<'z, T: ?Sized>(
     name: &str,
     get: fn(&'z Zone, &str) -> Option<&'z T>,
 ) -> Option<(&'z Zone, &'z T)> {
-    let find_in_zone =
-        |zone: &'z Arc<Zone>, name: &str| get(zone, name).map(|entry| (&**zone, entry));
-    if let Some(entry) = zones.iter().find_map(|zone| find_in_zone(zone, name)) {
-        return Some(entry);
+    for zone in zones {
+        if let Some(entry) = get(zone, name) {
+            return Some((zone, entry));
+        }
     }
-    name.rmatch_indices('.').find_map(|(dot, _)| {
-        let (host, network) = (&name[..dot], &name[dot + 1..]);
-        zones
-            .iter()
-            .filter(|zone| zone.network() == network)
-            .find_map(|zone| find_in_zone(zone, host))
-    })
+
+    // Service and network names may both contain dots, so try every dot as the separator.
+    for (dot, _) in name.rmatch_indices('.') {
+        let host = &name[..dot];
+        let network = &name[dot + 1..];
+        for zone in zones {
+            if zone.network() == network
+                && let Some(entry) = get(zone, host)
+            {
+                return Some((zone, entry));
+            }
+        }
+    }
+    None
 }
 
 fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
     if let Some((zone, records)) = find_in_zones(zones, name, Zone::srv_records) {
-        let target = |record: &SrvRecord| SrvTarget {
+        if !matches!(kind, RecordType::SRV | RecordType::ANY) {
+            return LookupResult::NoData;
+        }
+
+        let targets = records.iter().map(|record| SrvTarget {
             host: format!("{}.{}", record.host, zone.network()),
             port: record.port,
             addresses: zone.addresses(&record.host).unwrap_or_default().to_vec(),
-        };
-        return match kind {
-            RecordType::SRV | RecordType::ANY => {
-                LookupResult::Srv(records.iter().map(target).collect())
-            }
-            _ => LookupResult::NoData,
-        };
+        });
+        return LookupResult::Srv(targets.collect());
     }
+
     // If the service exists but the port does not, return `NXDOMAIN` without forwarding, because upstream servers cannot
     // resolve the name either.
     let service = name.splitn(3, '.').nth(2);
@@ -133,12 +146,17 @@ fn matches_record_type(kind: RecordType, address: IpAddr) -> bool {
 
 fn lookup_ptr(zones: &[Arc<Zone>], name: &str) -> LookupResult {
     let Some(address) = parse_arpa_address(name) else { return LookupResult::Unknown };
-    let qualified_name =
-        |zone: &Arc<Zone>| Some(format!("{}.{}", zone.reverse_lookup(address)?, zone.network()));
-    match zones.iter().find_map(qualified_name) {
-        Some(name) => LookupResult::Ptr(name),
-        None if zones.iter().any(|zone| zone.contains(address)) => LookupResult::NxDomain,
-        None => LookupResult::Unknown,
+
+    for zone in zones {
+        if let Some(host) = zone.reverse_lookup(address) {
+            return LookupResult::Ptr(format!("{host}.{}", zone.network()));
+        }
+    }
+
+    if zones.iter().any(|zone| zone.contains(address)) {
+        LookupResult::NxDomain
+    } else {
+        LookupResult::Unknown
     }
 }
 

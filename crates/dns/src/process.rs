@@ -72,6 +72,7 @@ type WorkerFuture = Pin<Box<dyn Future<Output = Result<(), Box<dyn Error + Send 
 /// Runs the server with its control socket at `path`. Blocks until the daemon requests a shutdown.
 pub fn run(path: &Path) -> io::Result<()> {
     raise_file_limit()?;
+
     let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
     let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
     let process = Arc::new(Process {
@@ -86,11 +87,13 @@ pub fn run(path: &Path) -> io::Result<()> {
         stop_token: CancellationToken::new(),
         abort_token: CancellationToken::new(),
     });
+
     let listener = swarm_supervisor::ipc::listen(path)?;
     let server = process.clone();
     thread::Builder::new().name("listen".to_owned()).spawn(move || {
         listen::listen(&listener, &server);
     })?;
+
     runtime.block_on(process.stop_token.cancelled());
     // Prevent new control connections.
     std::fs::remove_file(path)?;
@@ -115,58 +118,62 @@ impl Process {
         fds: Vec<OwnedFd>,
     ) -> (Response, Vec<OwnedFd>) {
         let mut response = Response::default();
+        let mut response_fds = Vec::new();
         let result = match request {
             Request::Status => {
                 response.status = Some(self.status());
-                Ok(Vec::new())
+                Ok(())
             }
             Request::Zone { network, version, zone } => {
                 self.catalog.set_zone(&network, zone);
                 self.zone_versions.lock().insert(network, version);
-                Ok(Vec::new())
+                Ok(())
             }
             Request::Change { network, base_version, version, change } => {
-                self.update_zone(network, (base_version, version), change).map(|()| Vec::new())
+                self.update_zone(network, base_version, version, change)
             }
             Request::Remove { network } => {
                 self.catalog.remove(&network);
                 self.zone_versions.lock().remove(&network);
-                Ok(Vec::new())
+                Ok(())
             }
-            Request::Serve { task, spec } => {
-                self.start_worker(task, spec, fds).map(|()| Vec::new())
+            Request::Serve { task, spec } => self.start_worker(task, spec, fds),
+            Request::Sockets { task } => {
+                self.duplicate_sockets(&task).map(|sockets| response_fds = sockets)
             }
-            Request::Sockets { task } => self.duplicate_sockets(&task),
             Request::StopWorker { task, now } => {
                 if let Some(worker) = self.workers.lock().remove(&task) {
                     worker.stop(now);
                 }
-                Ok(Vec::new())
+                Ok(())
             }
             Request::Stop { now } => {
                 self.stop(now);
-                Ok(Vec::new())
+                Ok(())
             }
         };
-        let fds = result.unwrap_or_else(|error| {
-            response.error = Some(error.to_string());
-            Vec::new()
-        });
-        (response, fds)
+
+        response.error = result.err().map(|error| error.to_string());
+        (response, response_fds)
     }
 
+    /// Applies `change` to a zone. Fails unless the zone exists and is at `base_version`.
     fn update_zone(
         &self,
         network: String,
-        (base_version, version): (u64, u64),
+        base_version: u64,
+        version: u64,
         change: ZoneChange,
     ) -> io::Result<()> {
         let mut zone_versions = self.zone_versions.lock();
-        let existing = self.catalog.zones(std::slice::from_ref(&network)).pop();
-        let existing = existing.filter(|_| zone_versions.get(&network) == Some(&base_version));
-        let existing = existing.ok_or_else(|| {
-            io::Error::other(format!("zone version mismatch for network {network}"))
-        })?;
+        let existing = match self.catalog.zones(std::slice::from_ref(&network)).pop() {
+            Some(zone) if zone_versions.get(&network) == Some(&base_version) => zone,
+            _ => {
+                let message = format!("zone version mismatch for network {network}");
+                return Err(io::Error::other(message));
+            }
+        };
+
         let mut zone = Zone::clone(&existing);
         zone.apply(change);
         self.catalog.set_zone(&network, zone);
@@ -176,8 +183,8 @@ impl Process {
 
     fn status(&self) -> Status {
         let workers = self.workers.lock();
-        let tasks = workers.iter().map(|(task, worker)| (task.clone(), worker.spec.clone()));
-        let tasks = tasks.collect();
+        let tasks =
+            workers.iter().map(|(task, worker)| (task.clone(), worker.spec.clone())).collect();
         Status {
             binary_id: self.binary_id,
             networks: self.zone_versions.lock().clone(),
@@ -196,18 +203,24 @@ impl Process {
         let Ok(fds) = <[OwnedFd; 2]>::try_from(fds) else {
             return Err(io::Error::other("expected two file descriptors"));
         };
-        let (stop_token, abort_token) = (CancellationToken::new(), CancellationToken::new());
-        let copies = (fds[0].try_clone()?, fds[1].try_clone()?);
+
+        let stop_token = CancellationToken::new();
+        let abort_token = CancellationToken::new();
+        let copies = [fds[0].try_clone()?, fds[1].try_clone()?];
         let future = self.worker_future(spec.clone(), copies, stop_token.clone());
-        let (process, id, worker_abort) = (self.clone(), task.clone(), abort_token.clone());
+
+        let process = self.clone();
+        let id = task.clone();
+        let worker_abort = abort_token.clone();
         let run_worker = async move {
             if let Some(Err(error)) = worker_abort.run_until_cancelled(future).await {
                 process.remove_failed_worker(&id, &worker_abort, &*error);
             }
         };
+
+        let worker = Worker { spec, fds, stop_token, abort_token };
         let mut workers = self.workers.lock();
-        if let Some(previous) = workers.insert(task, Worker { spec, fds, stop_token, abort_token })
-        {
+        if let Some(previous) = workers.insert(task, worker) {
             previous.stop(false);
         }
         self.tasks.spawn_on(run_worker, &self.runtime);
@@ -217,17 +230,21 @@ impl Process {
     fn worker_future(
         &self,
         spec: WorkerSpec,
-        fds: (OwnedFd, OwnedFd),
+        fds: [OwnedFd; 2],
         stop: CancellationToken,
     ) -> WorkerFuture {
-        let (catalog, cache) = (self.catalog.clone(), self.cache.clone());
         match spec {
-            WorkerSpec::Resolver(scope) => Box::pin(async move {
-                let (udp, tcp) = (fds.0.into(), fds.1.into());
-                Ok(serve(udp, tcp, scope, catalog, cache, stop).await?)
-            }),
-            WorkerSpec::Relay(config) => {
-                Box::pin(async move { Ok(serve_relay(fds.0.into(), fds.1, config, stop).await?) })
+            WorkerSpec::Resolver(scope) => {
+                let [udp, tcp] = fds;
+                let catalog = self.catalog.clone();
+                let cache = self.cache.clone();
+                Box::pin(async move {
+                    Ok(serve(udp.into(), tcp.into(), scope, catalog, cache, stop).await?)
+                })
+            }
+            WorkerSpec::Relay(relay) => {
+                let [listener, netns] = fds;
+                Box::pin(async move { Ok(serve_relay(listener.into(), netns, relay, stop).await?) })
             }
         }
     }
@@ -243,6 +260,7 @@ impl Process {
         }
         workers.remove(task);
         drop(workers);
+
         tracing::warn!(task, %error, "container resolver or proxy failed");
         for connection in self.connections.lock().open.values() {
             // Fails only if the agent has already closed the connection.
@@ -258,9 +276,10 @@ impl Process {
     }
 
     fn stop(&self, immediate: bool) {
-        std::mem::take(&mut *self.workers.lock())
-            .values()
-            .for_each(|worker| worker.stop(immediate));
+        for worker in std::mem::take(&mut *self.workers.lock()).values() {
+            worker.stop(immediate);
+        }
+
         self.tasks.close();
         if immediate {
             self.abort_token.cancel();

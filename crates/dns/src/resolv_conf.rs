@@ -41,11 +41,14 @@ impl ResolvConf {
     /// `search` or `domain` line takes precedence.
     pub fn parse(text: &str) -> Self {
         let mut conf = Self::default();
-        let address = |field: &str| field.parse::<IpAddr>().ok();
         for line in text.lines() {
             let mut fields = line.split_whitespace();
             match fields.next() {
-                Some("nameserver") => conf.servers.extend(fields.next().and_then(address)),
+                Some("nameserver") => {
+                    if let Some(Ok(address)) = fields.next().map(str::parse) {
+                        conf.servers.push(address);
+                    }
+                }
                 Some("search" | "domain") => conf.search = fields.map(str::to_owned).collect(),
                 Some("options") => conf.options.extend(fields.map(str::to_owned)),
                 _ => {}
@@ -65,18 +68,12 @@ impl ResolvConf {
 
     /// Returns the configuration for a container on the host network: the host configuration with `overrides` applied.
     pub fn for_host_network(&self, overrides: &DnsOverrides) -> Self {
-        let merge = |overrides: &[String], defaults: &[String]| match overrides {
-            [] => defaults.to_vec(),
-            // A single `.` disables the search list.
-            [root] if root == "." => Vec::new(),
-            overrides => overrides.to_vec(),
-        };
         let servers: Vec<IpAddr> =
-            overrides.nameservers.iter().filter_map(|s| s.parse().ok()).collect();
+            overrides.nameservers.iter().filter_map(|server| server.parse().ok()).collect();
         Self {
             servers: if servers.is_empty() { self.servers.clone() } else { servers },
-            search: merge(&overrides.search, &self.search),
-            options: merge(&overrides.options, &self.options),
+            search: override_list(&overrides.search, &self.search),
+            options: override_list(&overrides.options, &self.options),
             is_customized: self.is_customized || *overrides != DnsOverrides::default(),
         }
     }
@@ -88,15 +85,30 @@ impl ResolvConf {
 
     /// Returns the `ndots` option. As in libc, the default is 1 and the maximum is 15.
     pub fn ndots(&self) -> u8 {
-        let option_value =
+        let last_value =
             self.options.iter().rev().find_map(|option| option.strip_prefix(NDOTS_PREFIX));
-        option_value.map_or(1, |value| value.parse::<u8>().unwrap_or(0).min(15))
+        match last_value {
+            Some(value) => value.parse::<u8>().unwrap_or(0).min(15),
+            None => 1,
+        }
+    }
+}
+
+/// Returns `overrides`, or `defaults` if there are none. A single `.` selects an empty list.
+fn override_list(overrides: &[String], defaults: &[String]) -> Vec<String> {
+    match overrides {
+        [] => defaults.to_vec(),
+        [root] if root == "." => Vec::new(),
+        overrides => overrides.to_vec(),
     }
 }
 
 impl fmt::Display for ResolvConf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.servers.iter().try_for_each(|server| writeln!(f, "nameserver {server}"))?;
+        for server in &self.servers {
+            writeln!(f, "nameserver {server}")?;
+        }
+
         for (key, values) in [("search", &self.search), ("options", &self.options)] {
             if !values.is_empty() {
                 writeln!(f, "{key} {}", values.join(" "))?;

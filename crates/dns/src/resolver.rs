@@ -93,15 +93,24 @@ pub async fn serve(
     cache: Cache,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
-    let udp =
-        Arc::new(register_socket("UDP", udp, |s| s.set_nonblocking(true), UdpSocket::from_std)?);
-    let tcp = register_socket("TCP", tcp, |s| s.set_nonblocking(true), TcpListener::from_std)?;
-    let (upstreams, forward_permits) =
-        (scope.upstreams.as_slice().into(), Semaphore::new(MAX_FORWARDS));
+    let udp = udp
+        .set_nonblocking(true)
+        .and_then(|()| UdpSocket::from_std(udp))
+        .map_err(|source| ServeError::Setup { socket: "UDP", source })?;
+    let udp = Arc::new(udp);
+    let tcp = tcp
+        .set_nonblocking(true)
+        .and_then(|()| TcpListener::from_std(tcp))
+        .map_err(|source| ServeError::Setup { socket: "TCP", source })?;
+
+    let upstreams = scope.upstreams.as_slice().into();
+    let forward_permits = Semaphore::new(MAX_FORWARDS);
     let resolver = Arc::new(Resolver { scope, upstreams, catalog, cache, forward_permits });
+
     let lifecycle = Lifecycle { stop, abort: CancellationToken::new(), tasks: TaskTracker::new() };
     // Abort in-flight queries if the future is dropped.
     let _guard = lifecycle.abort.clone().drop_guard();
+
     let result = tokio::try_join!(
         udp_loop(&udp, &resolver, &lifecycle),
         tcp_loop(tcp, &resolver, &lifecycle)
@@ -110,6 +119,7 @@ pub async fn serve(
         // If either socket fails, abort the queries on both.
         lifecycle.abort.cancel();
     }
+
     lifecycle.tasks.close();
     lifecycle.tasks.wait().await;
     result.map(drop)
@@ -125,16 +135,11 @@ struct Lifecycle {
     tasks: TaskTracker,
 }
 
-/// Makes a socket non-blocking and registers it with the Tokio runtime.
-fn register_socket<S, T>(
-    socket: &'static str,
-    std_socket: S,
-    set_nonblocking: impl FnOnce(&S) -> std::io::Result<()>,
-    register: impl FnOnce(S) -> std::io::Result<T>,
-) -> Result<T, ServeError> {
-    set_nonblocking(&std_socket)
-        .and_then(|()| register(std_socket))
-        .map_err(|source| ServeError::Setup { socket, source })
+impl Lifecycle {
+    /// Spawns a task that a graceful stop waits for and an abort cancels.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.abort.clone().run_until_cancelled_owned(task));
+    }
 }
 
 impl Resolver {
@@ -158,12 +163,15 @@ impl Resolver {
     /// Returns the upstream response to a query, from the cache if possible.
     async fn upstream_reply(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         if self.scope.internal {
+            // Without upstream servers, the response is `SERVFAIL`.
             return forward(query, transport, &[]).await;
         }
+
         let upstreams = &self.upstreams;
         if let Some(cached) = self.cache.get(upstreams, transport, query, Instant::now()) {
             return Some(cached);
         }
+
         let Ok(_permit) = self.forward_permits.try_acquire() else {
             return error_response(query, ResponseCode::Refused);
         };
@@ -182,25 +190,29 @@ async fn udp_loop(
     resolver: &Arc<Resolver>,
     lifecycle: &Lifecycle,
 ) -> Result<(), ServeError> {
-    let (mut replies, mut errors) = (Vec::with_capacity(BATCH_SIZE), 0);
+    let mut replies = Vec::with_capacity(BATCH_SIZE);
+    let mut errors = 0;
     let mut stopped = pin!(lifecycle.stop.cancelled());
     loop {
         let on_query = |query: &[u8], client| match resolver.decide(query, Transport::Udp) {
             Decision::Drop => {}
             Decision::Reply(reply) => replies.push((reply, client)),
-            Decision::Forward => forward_udp(socket, resolver, lifecycle, (query.to_vec(), client)),
+            Decision::Forward => forward_udp(socket, resolver, lifecycle, query.to_vec(), client),
         };
+
         // Stop only between batches, so that every received query gets a response.
         let received = tokio::select! {
             biased;
             () = &mut stopped => return Ok(()),
             received = receive(socket, on_query) => received,
         };
+
         if let Err(source) = received {
             backoff_or_fail("UDP", &mut errors, source).await?;
             continue;
         }
         errors = 0;
+
         let sent = send_batch(socket, &replies);
         for (reply, client) in replies.drain(..).skip(sent) {
             send(socket, &reply, client).await;
@@ -213,14 +225,16 @@ fn forward_udp(
     socket: &Arc<UdpSocket>,
     resolver: &Arc<Resolver>,
     lifecycle: &Lifecycle,
-    (query, client): (Vec<u8>, SocketAddr),
+    query: Vec<u8>,
+    client: SocketAddr,
 ) {
-    let (socket, resolver) = (Arc::clone(socket), Arc::clone(resolver));
-    lifecycle.tasks.spawn(lifecycle.abort.clone().run_until_cancelled_owned(async move {
+    let socket = Arc::clone(socket);
+    let resolver = Arc::clone(resolver);
+    lifecycle.spawn(async move {
         if let Some(reply) = resolver.forward(&query, Transport::Udp).await {
             send(&socket, &reply, client).await;
         }
-    }));
+    });
 }
 
 /// Sends a UDP response. Errors are only logged because the client will retry.
@@ -244,6 +258,7 @@ async fn tcp_loop(
             (slot, listener.accept().await)
         });
         let Some((slot, accepted)) = accepted.await else { return Ok(()) };
+
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(source) => {
@@ -252,14 +267,15 @@ async fn tcp_loop(
             }
         };
         errors = 0;
+
         let resolver = Arc::clone(resolver);
         let stop = lifecycle.stop.clone();
-        lifecycle.tasks.spawn(lifecycle.abort.clone().run_until_cancelled_owned(async move {
+        lifecycle.spawn(async move {
             let _slot = slot;
             if let Err(error) = serve_connection(stream, &resolver, &stop).await {
                 tracing::debug!(%error, "DNS TCP connection failed");
             }
-        }));
+        });
     }
 }
 
@@ -270,17 +286,18 @@ async fn serve_connection(
     stop: &CancellationToken,
 ) -> std::io::Result<()> {
     while !stop.is_cancelled() {
-        let Ok(query) = tokio::time::timeout(TCP_IDLE_TIMEOUT, read_message(&mut stream)).await
-        else {
-            return Ok(());
+        let query = match tokio::time::timeout(TCP_IDLE_TIMEOUT, read_message(&mut stream)).await {
+            Ok(result) => result?,
+            Err(_) => return Ok(()),
         };
-        let query = query?;
+
         let reply = match resolver.decide(&query, Transport::Tcp) {
             Decision::Drop => return Ok(()),
             Decision::Reply(reply) => Some(reply),
             Decision::Forward => resolver.forward(&query, Transport::Tcp).await,
         };
         let Some(reply) = reply else { return Ok(()) };
+
         match tokio::time::timeout(TCP_IDLE_TIMEOUT, write_message(&mut stream, &reply)).await {
             Ok(result) => result?,
             Err(_) => return Ok(()),
@@ -299,6 +316,7 @@ async fn backoff_or_fail(
     if *errors >= MAX_CONSECUTIVE_ERRORS {
         return Err(ServeError::TooManyErrors { socket, source });
     }
+
     tokio::time::sleep(RETRY_DELAY).await;
     Ok(())
 }

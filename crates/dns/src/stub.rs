@@ -28,19 +28,24 @@ pub fn resolve(
     query.add_query(Query::query(name, RecordType::A));
     query.set_edns(Edns::new());
     let query = query.to_vec().map_err(io::Error::other)?;
+
     let mut reply = query_udp(server, &query, timeout)?;
     if reply.metadata.truncation {
         reply = query_tcp(server, &query, timeout)?;
     }
+
     match reply.metadata.response_code {
         ResponseCode::NoError | ResponseCode::NXDomain => {}
         failure => return Err(io::Error::other(failure.to_string())),
     }
-    let address = |data: &RData| match data {
-        RData::A(address) => Some(address.0),
-        _ => None,
-    };
-    Ok(reply.answers.iter().filter_map(|record| address(&record.data)).collect())
+
+    let mut addresses = BTreeSet::new();
+    for record in &reply.answers {
+        if let RData::A(address) = &record.data {
+            addresses.insert(address.0);
+        }
+    }
+    Ok(addresses)
 }
 
 fn query_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<Message> {
@@ -48,6 +53,7 @@ fn query_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<
     socket.connect(server)?;
     socket.set_read_timeout(Some(timeout))?;
     socket.send(query)?;
+
     let mut reply = [0; BUFFER_SIZE];
     let length = socket.recv(&mut reply)?;
     Message::from_vec(&reply[..length]).map_err(io::Error::other)
@@ -59,6 +65,7 @@ fn query_tcp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Result<
     stream.set_read_timeout(Some(timeout))?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), query].concat())?;
+
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
     let mut reply = vec![0; usize::from(u16::from_be_bytes(length))];

@@ -41,14 +41,17 @@ impl Supervisor {
     pub async fn open(config: DnsProcessConfig) -> io::Result<Self> {
         let process_exited = Arc::new(Notify::new());
         let notify = process_exited.clone();
-        let open = move || {
+
+        let state = tokio::task::spawn_blocking(move || {
             SupervisorState::open(config.clone(), notify.clone()).or_else(|error| {
                 tracing::warn!(%error, "failed to reattach to existing DNS server");
                 process::stop_all(&config.dir)?;
                 SupervisorState::open(config, notify)
             })
-        };
-        let state = tokio::task::spawn_blocking(open).await.map_err(io::Error::other)??;
+        })
+        .await
+        .map_err(io::Error::other)??;
+
         Ok(Self { state: Arc::new(Mutex::new(state)), process_exited })
     }
 
@@ -121,11 +124,12 @@ impl Supervisor {
 
     async fn with_state<T: Send + 'static>(
         &self,
-        f: impl FnOnce(&mut SupervisorState) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&mut SupervisorState) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let state = self.state.clone();
-        let f = move || f(&mut state.lock());
-        tokio::task::spawn_blocking(f).await.map_err(io::Error::other)?
+        tokio::task::spawn_blocking(move || work(&mut state.lock()))
+            .await
+            .map_err(io::Error::other)?
     }
 }
 

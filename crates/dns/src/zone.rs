@@ -112,6 +112,7 @@ impl Zone {
         apply_entries(&mut self.attached, change.attached);
         apply_entries(&mut self.reverse, change.reverse);
         apply_entries(&mut self.servers, change.servers);
+
         for (stack, change) in change.stacks {
             let mut scoped = self.stacks.remove(&stack).unwrap_or_default();
             scoped.network.clone_from(&self.network);

@@ -33,6 +33,9 @@ const SOCKET_POOL_SIZE: usize = 8;
 /// Delay before retrying after an error, such as file descriptor exhaustion.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// Unconnected sockets in the container's network namespace, shared by all connections of a port.
+type SocketPool = Mutex<mpsc::Receiver<OwnedFd>>;
+
 /// Proxy configuration for a single container port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relay {
@@ -53,10 +56,13 @@ pub async fn serve_relay(
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
     let socket_pool = Arc::new(Mutex::new(spawn_socket_pool(netns)?));
-    let (abort, connections) = (CancellationToken::new(), TaskTracker::new());
-    // Abort open connections if the future is dropped.
-    let _guard = abort.clone().drop_guard();
     let slots = Slots::new();
+    let connections = TaskTracker::new();
+
+    // Abort open connections if the future is dropped.
+    let abort = CancellationToken::new();
+    let _guard = abort.clone().drop_guard();
+
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         let (client, peer) = match accepted {
             Ok((client, SocketAddr::V4(peer))) => (client, peer),
@@ -67,35 +73,21 @@ pub async fn serve_relay(
                 continue;
             }
         };
+
         let Some(slot) = slots.acquire(*peer.ip()) else {
-            tracing::debug!(%peer,
-                "connection limit reached on published port; rejecting connection");
+            tracing::debug!(
+                %peer,
+                "connection limit reached on published port; rejecting connection"
+            );
             let _ = client.set_zero_linger();
             continue;
         };
-        let socket_pool = socket_pool.clone();
-        connections.spawn(abort.clone().run_until_cancelled_owned(async move {
-            let session = async {
-                let socket = socket_pool.lock().await.recv().await;
-                proxy_connection(
-                    (&client, &slot),
-                    socket,
-                    &proxy_header(peer, relay.published),
-                    relay,
-                )
-                .await
-            };
-            let failure = match slot.abort.run_until_cancelled(session).await {
-                Some(result) => result.err(),
-                None => Some(io::Error::other("idle connection evicted")),
-            };
-            if let Some(error) = failure {
-                tracing::debug!(%peer, %error, "proxied connection failed");
-                // Reset the client connection, as if the application had closed it.
-                let _ = client.set_zero_linger();
-            }
-        }));
+
+        let connection = Connection { client, peer, slot };
+        let serve = connection.serve(socket_pool.clone(), relay);
+        connections.spawn(abort.clone().run_until_cancelled_owned(serve));
     }
+
     connections.close();
     connections.wait().await;
     Ok(())
@@ -104,52 +96,80 @@ pub async fn serve_relay(
 /// Spawns a thread that preallocates sockets in the container's network namespace.
 fn spawn_socket_pool(netns: OwnedFd) -> io::Result<mpsc::Receiver<OwnedFd>> {
     let (sender, sockets) = mpsc::channel(SOCKET_POOL_SIZE);
-    let fill_pool = move || {
-        if let Err(error) = setns(&netns, CloneFlags::CLONE_NEWNET) {
-            return tracing::error!(%error, "failed to enter container network namespace");
-        }
-        drop(netns);
-        let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
-        while !sender.is_closed() {
-            match socket(AddressFamily::Inet, SockType::Stream, flags, None) {
-                // Sending fails after the proxy has shut down.
-                Ok(socket) => drop(sender.blocking_send(socket)),
-                Err(error) => {
-                    tracing::warn!(%error, "failed to create socket for published port");
-                    thread::sleep(RETRY_DELAY);
-                }
-            }
-        }
-    };
-    thread::Builder::new().name("sockets".to_owned()).spawn(fill_pool)?;
+    thread::Builder::new().name("sockets".to_owned()).spawn(move || fill_pool(netns, &sender))?;
     Ok(sockets)
 }
 
-/// Connects `socket` to the container, sends `header`, and copies data in both directions.
-async fn proxy_connection(
-    (client, slot): (&TcpStream, &Slot),
-    socket: Option<OwnedFd>,
-    header: &[u8],
-    relay: Relay,
-) -> io::Result<()> {
-    let socket = socket
-        .ok_or_else(|| io::Error::other("no socket available in container network namespace"))?;
-    let backend = TcpSocket::from_std_stream(socket.into()).connect(relay.target.into()).await?;
-    // Detect dead clients and avoid delaying small writes.
-    setsockopt(client, KeepAlive, &true)?;
-    client.set_nodelay(true)?;
-    backend.set_nodelay(true)?;
-    let result = copy_bidirectional((client, &backend), slot, header).await;
-    if result.is_err() {
-        // Reset the backend connection as well as the client connection.
-        let _ = backend.set_zero_linger();
+/// Moves the calling thread into `netns` and keeps the pool full until the proxy shuts down.
+fn fill_pool(netns: OwnedFd, sender: &mpsc::Sender<OwnedFd>) {
+    if let Err(error) = setns(&netns, CloneFlags::CLONE_NEWNET) {
+        tracing::error!(%error, "failed to enter container network namespace");
+        return;
     }
-    result
+    drop(netns);
+
+    let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
+    while !sender.is_closed() {
+        match socket(AddressFamily::Inet, SockType::Stream, flags, None) {
+            // Sending fails after the proxy has shut down.
+            Ok(socket) => drop(sender.blocking_send(socket)),
+            Err(error) => {
+                tracing::warn!(%error, "failed to create socket for published port");
+                thread::sleep(RETRY_DELAY);
+            }
+        }
+    }
+}
+
+/// An accepted client connection.
+struct Connection {
+    client: TcpStream,
+    peer: SocketAddrV4,
+    slot: Slot,
+}
+
+impl Connection {
+    /// Proxies the connection until it is closed or evicted.
+    async fn serve(self, socket_pool: Arc<SocketPool>, relay: Relay) {
+        let error = match self.slot.abort.run_until_cancelled(self.proxy(&socket_pool, relay)).await
+        {
+            Some(Ok(())) => return,
+            Some(Err(error)) => error,
+            None => io::Error::other("idle connection evicted"),
+        };
+
+        tracing::debug!(peer = %self.peer, %error, "proxied connection failed");
+        // Reset the client connection, as if the application had closed it.
+        let _ = self.client.set_zero_linger();
+    }
+
+    /// Connects to the container, sends the header, and copies data in both directions.
+    async fn proxy(&self, socket_pool: &SocketPool, relay: Relay) -> io::Result<()> {
+        let Some(socket) = socket_pool.lock().await.recv().await else {
+            return Err(io::Error::other("no socket available in container network namespace"));
+        };
+        let backend =
+            TcpSocket::from_std_stream(socket.into()).connect(relay.target.into()).await?;
+
+        // Detect dead clients and avoid delaying small writes.
+        setsockopt(&self.client, KeepAlive, &true)?;
+        self.client.set_nodelay(true)?;
+        backend.set_nodelay(true)?;
+
+        let header = proxy_header(self.peer, relay.published);
+        let result = copy_bidirectional(&self.client, &backend, &self.slot, &header).await;
+        if result.is_err() {
+            // Reset the backend connection as well as the client connection.
+            let _ = backend.set_zero_linger();
+        }
+        result
+    }
 }
 
 /// Sends `header` to the backend, then copies data until both directions reach EOF.
 async fn copy_bidirectional(
-    (client, backend): (&TcpStream, &TcpStream),
+    client: &TcpStream,
+    backend: &TcpStream,
     slot: &Slot,
     header: &[u8],
 ) -> io::Result<()> {
@@ -161,6 +181,7 @@ async fn copy_bidirectional(
 async fn copy(from: &TcpStream, to: &TcpStream, slot: &Slot) -> io::Result<()> {
     loop {
         from.readable().await?;
+
         // Allocate only when data is available, so that idle connections hold no buffer.
         let mut buffer = Vec::with_capacity(BUFFER_SIZE);
         match from.try_read_buf(&mut buffer) {

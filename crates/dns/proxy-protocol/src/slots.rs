@@ -63,19 +63,18 @@ impl Slots {
 
     /// Acquires a slot for a connection from `client_ip`. Returns `None` if all slots are in use and none can be evicted.
     pub fn acquire(&self, client_ip: Ipv4Addr) -> Option<Slot> {
-        let (now, mut table) = (self.elapsed_ms(), self.table.lock());
+        let now = self.elapsed_ms();
+        let mut table = self.table.lock();
         if table.connections.len() >= MAX_CONNECTIONS {
-            let candidate = |(id, connection): (&u64, &Connection)| {
-                let idle = now.saturating_sub(connection.last_active_ms.load(Relaxed));
-                let (id, client_ip) = (*id, connection.client_ip);
-                Candidate { id, client_ip, idle: Duration::from_millis(idle) }
-            };
-            let candidates: Vec<_> = table.connections.iter().map(candidate).collect();
-            table.connections.remove(&select_victim(&candidates, client_ip)?)?.abort.cancel();
+            let victim = select_victim(&table.candidates(now), client_ip)?;
+            table.connections.remove(&victim)?.abort.cancel();
         }
+
         let id = table.next_id;
         table.next_id += 1;
-        let (last_active_ms, abort) = (Arc::new(AtomicU64::new(now)), CancellationToken::new());
+
+        let last_active_ms = Arc::new(AtomicU64::new(now));
+        let abort = CancellationToken::new();
         let connection =
             Connection { client_ip, last_active_ms: last_active_ms.clone(), abort: abort.clone() };
         table.connections.insert(id, connection);
@@ -84,6 +83,18 @@ impl Slots {
 
     fn elapsed_ms(&self) -> u64 {
         self.created_at.elapsed().as_millis() as u64
+    }
+}
+
+impl SlotTable {
+    fn candidates(&self, now_ms: u64) -> Vec<Candidate> {
+        let mut candidates = Vec::with_capacity(self.connections.len());
+        for (&id, connection) in &self.connections {
+            let idle_ms = now_ms.saturating_sub(connection.last_active_ms.load(Relaxed));
+            let idle = Duration::from_millis(idle_ms);
+            candidates.push(Candidate { id, client_ip: connection.client_ip, idle });
+        }
+        candidates
     }
 }
 
@@ -103,14 +114,21 @@ impl Drop for Slot {
 /// Selects the connection to evict for a new connection from `client_ip`, and returns its ID.
 fn select_victim(candidates: &[Candidate], client_ip: Ipv4Addr) -> Option<u64> {
     let mut counts: HashMap<Ipv4Addr, usize> = HashMap::new();
-    candidates.iter().for_each(|candidate| *counts.entry(candidate.client_ip).or_default() += 1);
-    let count = |address: &Ipv4Addr| counts.get(address).copied().unwrap_or_default();
-    let is_evictable = |candidate: &&Candidate| {
-        candidate.idle >= IDLE_THRESHOLD
-            || (count(&candidate.client_ip) > FAIR_SHARE && count(&client_ip) < FAIR_SHARE)
-    };
-    let evictable = candidates.iter().filter(is_evictable);
-    evictable.max_by_key(|candidate| (count(&candidate.client_ip), candidate.idle)).map(|c| c.id)
+    for candidate in candidates {
+        *counts.entry(candidate.client_ip).or_default() += 1;
+    }
+
+    // A client that keeps all slots busy has no idle connections. It must still yield to a client
+    // that has less than its fair share.
+    let is_below_share = counts.get(&client_ip).copied().unwrap_or_default() < FAIR_SHARE;
+    let evictable = candidates.iter().filter(|candidate| {
+        let is_above_share = counts[&candidate.client_ip] > FAIR_SHARE;
+        candidate.idle >= IDLE_THRESHOLD || (is_above_share && is_below_share)
+    });
+
+    let victim =
+        evictable.max_by_key(|candidate| (counts[&candidate.client_ip], candidate.idle))?;
+    Some(victim.id)
 }
 
 #[cfg(test)]

@@ -8,9 +8,8 @@ const USAGE: &str = "usage: swarmd-dns LOG_LEVEL text|json SOCKET (started by sw
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [level, format @ ("text" | "json"), socket] =
-        args.iter().map(String::as_str).collect::<Vec<_>>()[..]
-    else {
+    let args: Vec<&str> = args.iter().map(String::as_str).collect();
+    let [level, format @ ("text" | "json"), socket] = args[..] else {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };

@@ -10,7 +10,7 @@ use rand::Rng;
 
 use super::{TTL_SECONDS, shuffle};
 use crate::lookup::{LookupResult, lookup};
-use crate::message::{HEADER_BYTES, RESPONSE_BIT, question};
+use crate::message::{HEADER_BYTES, ID_BYTES, RESPONSE_BIT, question};
 use crate::zone::Zone;
 
 /// Maximum UDP response size accepted by all clients (RFC 1035 §4.2.1). Larger responses use the slow path.
@@ -28,19 +28,21 @@ const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_BYTES as u8];
 
 /// Builds the response. Returns `None` if the query is not eligible for the fast path or the name is unknown.
 pub(crate) fn try_reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
-    let flags = query.get(2..4)?;
-    if flags[0] & !RECURSION_DESIRED != 0
-        || flags[1] != 0
-        || query.get(4..HEADER_BYTES)? != SECTION_COUNTS
-    {
+    let (header, body) = query.split_first_chunk::<HEADER_BYTES>()?;
+    let [_, _, flags, more_flags, section_counts @ ..] = *header;
+    if flags & !RECURSION_DESIRED != 0 || more_flags != 0 || section_counts != SECTION_COUNTS {
         return None;
     }
-    let question = question(query).filter(|section| HEADER_BYTES + section.len() == query.len())?;
-    let (labels, type_and_class) = question.split_at(question.len() - 4);
-    let kind = RecordType::from(u16::from_be_bytes([type_and_class[0], type_and_class[1]]));
-    if type_and_class[2..] != CLASS_IN || !matches!(kind, RecordType::A | RecordType::AAAA) {
+
+    // Nothing may follow the question.
+    let question = question(query).filter(|question| question.len() == body.len())?;
+    let (labels_and_type, class) = question.split_last_chunk::<2>()?;
+    let (labels, record_type) = labels_and_type.split_last_chunk::<2>()?;
+    let kind = RecordType::from(u16::from_be_bytes(*record_type));
+    if *class != CLASS_IN || !matches!(kind, RecordType::A | RecordType::AAAA) {
         return None;
     }
+
     let addresses = match lookup(zones, &decode_name(labels)?, kind) {
         LookupResult::NoData => Vec::new(),
         LookupResult::Addresses(mut list) => {
@@ -49,14 +51,22 @@ pub(crate) fn try_reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -
         }
         _ => return None,
     };
+    let answer_count = u16::try_from(addresses.len()).ok()?;
+
     let mut reply = Vec::with_capacity(MAX_REPLY_SIZE);
-    reply.extend_from_slice(&query[..2]);
-    reply.extend_from_slice(&[RESPONSE_BIT | flags[0], RECURSION_AVAILABLE]);
-    reply.extend_from_slice(&SECTION_COUNTS);
-    reply[6..8].copy_from_slice(&u16::try_from(addresses.len()).ok()?.to_be_bytes());
+    reply.extend_from_slice(&header[..ID_BYTES]);
+    reply.extend_from_slice(&[RESPONSE_BIT | flags, RECURSION_AVAILABLE]);
+    // The numbers of questions, answers, authority records and additional records.
+    for count in [1, answer_count, 0, 0] {
+        reply.extend_from_slice(&count.to_be_bytes());
+    }
+
     reply.extend_from_slice(question);
     for address in addresses {
-        write_record(&mut reply, &type_and_class[..2], address);
+        match address {
+            IpAddr::V4(address) => write_record(&mut reply, *record_type, &address.octets()),
+            IpAddr::V6(address) => write_record(&mut reply, *record_type, &address.octets()),
+        }
     }
     (reply.len() <= MAX_REPLY_SIZE).then_some(reply)
 }
@@ -72,6 +82,7 @@ fn decode_name(labels: &[u8]) -> Option<String> {
         if !label.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_')) {
             return None;
         }
+
         name.extend(label.iter().map(|b| char::from(*b)));
         name.push('.');
         rest = next;
@@ -79,17 +90,11 @@ fn decode_name(labels: &[u8]) -> Option<String> {
     (!name.is_empty()).then_some(name)
 }
 
-fn write_record(reply: &mut Vec<u8>, kind: &[u8], address: IpAddr) {
-    let mut write = |data: &[u8]| {
-        reply.extend_from_slice(&QNAME_POINTER);
-        reply.extend_from_slice(kind);
-        reply.extend_from_slice(&CLASS_IN);
-        reply.extend_from_slice(&TTL_SECONDS.to_be_bytes());
-        reply.extend_from_slice(&[0, data.len() as u8]);
-        reply.extend_from_slice(data);
-    };
-    match address {
-        IpAddr::V4(v4) => write(&v4.octets()),
-        IpAddr::V6(v6) => write(&v6.octets()),
-    }
+fn write_record(reply: &mut Vec<u8>, record_type: [u8; 2], data: &[u8]) {
+    reply.extend_from_slice(&QNAME_POINTER);
+    reply.extend_from_slice(&record_type);
+    reply.extend_from_slice(&CLASS_IN);
+    reply.extend_from_slice(&TTL_SECONDS.to_be_bytes());
+    reply.extend_from_slice(&(data.len() as u16).to_be_bytes());
+    reply.extend_from_slice(data);
 }

@@ -40,6 +40,9 @@ fn receive_batch(
     let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(slices.len(), None);
     let flags = MsgFlags::MSG_DONTWAIT;
     let messages = recvmmsg(socket.as_raw_fd(), &mut headers, slices.iter_mut(), flags, None)?;
+
+    // The messages borrow the buffers, so copy their sizes and addresses before reading the
+    // queries.
     let messages: Vec<_> = messages.map(|query| (query.bytes, query.address)).collect();
     for (buffer, (size, client)) in buffers.chunks_exact(MAX_QUERY_SIZE).zip(messages) {
         if let Some(client) = client.and_then(to_socket_addr) {
@@ -60,10 +63,12 @@ pub(super) fn send_batch(socket: &UdpSocket, replies: &[(Vec<u8>, SocketAddr)]) 
     if replies.len() < 2 {
         return 0;
     }
+
     let slices: Vec<_> = replies.iter().map(|(reply, _)| [IoSlice::new(reply)]).collect();
     let clients: Vec<_> =
         replies.iter().map(|(_, client)| Some(SockaddrStorage::from(*client))).collect();
     let mut headers = MultiHeaders::preallocate(replies.len(), None);
+
     let sent = socket.try_io(Interest::WRITABLE, || {
         let flags = MsgFlags::MSG_DONTWAIT;
         Ok(sendmmsg(socket.as_raw_fd(), &mut headers, &slices, &clients, [], flags)?.count())

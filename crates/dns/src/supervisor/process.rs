@@ -42,6 +42,7 @@ pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<
                 let message = format!("failed to communicate with swarmd-dns: {error}");
                 return Err(io::Error::new(error.kind(), message));
             }
+            // The server has exited and left its socket behind.
             _ => socket_dir::remove(&path)?,
         }
     }
@@ -55,9 +56,9 @@ pub(super) fn stop_all(dir: &Path) -> io::Result<()> {
 
 impl Process {
     fn new(mut client: Client<Request>) -> io::Result<Self> {
-        let status = client.call(&Request::Status, &[])?.0.status;
+        let (response, _) = client.call(&Request::Status, &[])?;
         let Status { binary_id, networks: zone_versions, tasks: workers, .. } =
-            status.unwrap_or_default();
+            response.status.unwrap_or_default();
         Ok(Self { client, binary_id, zone_versions, workers })
     }
 
@@ -69,8 +70,8 @@ impl Process {
 
     /// Returns the number of queries received since the server started.
     pub fn query_count(&mut self) -> io::Result<u64> {
-        let status = self.client.call(&Request::Status, &[])?.0.status;
-        Ok(status.map_or(0, |status| status.query_count))
+        let (response, _) = self.client.call(&Request::Status, &[])?;
+        Ok(response.status.map_or(0, |status| status.query_count))
     }
 
     /// Returns whether the control connection still works.
@@ -84,18 +85,22 @@ impl Process {
 
     /// Sends a zone to the server, as an incremental update if the server has the base version.
     pub fn set_zone(&mut self, network: &str, zone: &VersionedZone) -> io::Result<()> {
-        let (current, version) = (self.zone_versions.get(network), zone.version);
-        let change =
-            zone.last_change.as_ref().filter(|(base_version, _)| current == Some(base_version));
-        let network = network.to_owned();
-        let request = match change.cloned() {
-            Some((base_version, change)) => {
-                Request::Change { network: network.clone(), base_version, version, change }
+        let loaded_version = self.zone_versions.get(network);
+        let version = zone.version;
+        let request = match &zone.last_change {
+            Some((base_version, change)) if loaded_version == Some(base_version) => {
+                Request::Change {
+                    network: network.to_owned(),
+                    base_version: *base_version,
+                    version,
+                    change: change.clone(),
+                }
             }
-            None => Request::Zone { network: network.clone(), version, zone: zone.zone.clone() },
+            _ => Request::Zone { network: network.to_owned(), version, zone: zone.zone.clone() },
         };
+
         self.client.call(&request, &[])?;
-        self.zone_versions.insert(network, version);
+        self.zone_versions.insert(network.to_owned(), version);
         Ok(())
     }
 

@@ -61,6 +61,7 @@ impl SupervisorState {
         let DnsProcessConfig { command, dir } = config;
         let supervisor = Supervisor::new(command).on_exit(move || process_exited.notify_one());
         let mut processes = find_processes(&dir, &supervisor)?;
+
         let mut workers = HashMap::new();
         for process in &mut processes {
             for (id, spec) in process.workers.clone() {
@@ -68,6 +69,7 @@ impl SupervisorState {
                 workers.insert(id, Worker { spec, sockets, sockets_lost: false });
             }
         }
+
         Ok(Self {
             binary_id: supervisor.binary_id()?,
             supervisor,
@@ -84,16 +86,18 @@ impl SupervisorState {
         if self.zones.get(&network).is_some_and(|existing| existing.zone == zone) {
             return Ok(());
         }
-        self.zones
-            .insert(network, VersionedZone { zone, version: rand::random(), last_change: None });
+
+        let entry = VersionedZone { zone, version: rand::random(), last_change: None };
+        self.zones.insert(network, entry);
         self.reconcile()
     }
 
     /// Updates an existing zone.
     pub fn update_zone(&mut self, network: &str, change: ZoneChange) -> io::Result<()> {
-        let entry = self.zones.get_mut(network);
-        let entry = entry
-            .ok_or_else(|| io::Error::other("cannot update a zone that has not been created"))?;
+        let Some(entry) = self.zones.get_mut(network) else {
+            return Err(io::Error::other("cannot update a zone that has not been created"));
+        };
+
         entry.zone.apply(change.clone());
         let base_version = std::mem::replace(&mut entry.version, rand::random());
         entry.last_change = Some((base_version, change));
@@ -102,13 +106,12 @@ impl SupervisorState {
 
     pub fn remove_zone(&mut self, network: &str) -> io::Result<()> {
         self.zones.remove(network);
-        self.processes.iter_mut().try_for_each(|process| {
+        for process in &mut self.processes {
             if process.zone_versions.contains_key(network) {
-                process.remove_zone(network)
-            } else {
-                Ok(())
+                process.remove_zone(network)?;
             }
-        })
+        }
+        Ok(())
     }
 
     /// Returns the networks that have a zone, including zones created by a previous daemon.
@@ -117,11 +120,14 @@ impl SupervisorState {
         self.zones.keys().chain(inherited).cloned().collect()
     }
 
+    /// Creates or reconfigures a worker. Returns whether it already has sockets.
     pub fn start_worker(&mut self, name: String, spec: WorkerSpec) -> io::Result<bool> {
         let sockets = self.workers.remove(&name).and_then(|worker| worker.sockets);
         let has_sockets = sockets.is_some();
         self.workers.insert(name, Worker { spec, sockets, sockets_lost: false });
-        self.reconcile().map(|()| has_sockets)
+
+        self.reconcile()?;
+        Ok(has_sockets)
     }
 
     pub fn update_worker(&mut self, name: &str, spec: WorkerSpec) -> io::Result<()> {
@@ -133,15 +139,14 @@ impl SupervisorState {
     pub fn set_sockets(&mut self, name: &str, sockets: Sockets) -> io::Result<()> {
         // The worker may have been removed concurrently.
         let Some(worker) = self.workers.get_mut(name) else { return Ok(()) };
-        (worker.sockets, worker.sockets_lost) = (Some(sockets), false);
+        worker.sockets = Some(sockets);
+        worker.sockets_lost = false;
         self.reconcile()
     }
 
     pub fn remove_task(&mut self, id: &str) -> io::Result<()> {
         let old_len = self.workers.len();
-        self.workers.retain(|name, _| {
-            name != id && name.split_once(PORT_SEPARATOR).is_none_or(|n| n.0 != id)
-        });
+        self.workers.retain(|name, _| name != id && task_id(name) != id);
         if self.workers.len() == old_len { Ok(()) } else { self.reconcile() }
     }
 
@@ -156,12 +161,13 @@ impl SupervisorState {
             self.rediscover()?;
         }
         self.reconcile()?;
-        let lost = self.workers.iter().filter(|(_, worker)| worker.sockets_lost);
-        let needs_sockets = lost.map(|(name, worker)| {
-            let id = name.split(PORT_SEPARATOR).next().unwrap_or_default();
-            (id.to_owned(), worker.spec.clone())
-        });
-        let needs_sockets = needs_sockets.collect();
+
+        let mut needs_sockets = Vec::new();
+        for (name, worker) in &self.workers {
+            if worker.sockets_lost {
+                needs_sockets.push((task_id(name).to_owned(), worker.spec.clone()));
+            }
+        }
         Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), needs_sockets })
     }
 
@@ -171,18 +177,22 @@ impl SupervisorState {
         // After a failure, a slow server must remain known, or a second one would be started.
         let found = find_processes(&self.dir, &self.supervisor)?;
         let previous = std::mem::replace(&mut self.processes, found);
-        for old_process in &previous {
-            let Some(new_process) = self
-                .processes
-                .iter()
-                .find(|process| process.socket_path() == old_process.socket_path())
+
+        for old in &previous {
+            // If a server has died, its workers' sockets are intact and go to its replacement.
+            let Some(new) =
+                self.processes.iter().find(|new| new.socket_path() == old.socket_path())
             else {
                 continue;
             };
-            for id in old_process.workers.keys().filter(|id| !new_process.workers.contains_key(*id))
-            {
-                if let Some(worker) = self.workers.get_mut(id) {
-                    (worker.sockets, worker.sockets_lost) = (None, true);
+
+            // A running server drops a worker only if the worker has failed.
+            for name in old.workers.keys() {
+                if !new.workers.contains_key(name)
+                    && let Some(worker) = self.workers.get_mut(name)
+                {
+                    worker.sockets = None;
+                    worker.sockets_lost = true;
                 }
             }
         }
@@ -191,11 +201,13 @@ impl SupervisorState {
 
     /// Sends any missing state to the servers.
     fn reconcile(&mut self) -> io::Result<()> {
-        match self.push_state() {
-            // A server may have died. Rediscover and send the full state to its replacement.
-            Err(_) => self.rediscover().and_then(|()| self.push_state()),
-            result => result,
+        if self.push_state().is_ok() {
+            return Ok(());
         }
+
+        // A server may have died. Rediscover and send the full state to its replacement.
+        self.rediscover()?;
+        self.push_state()
     }
 
     /// Updates the current server, then stops outdated servers that have no workers left.
@@ -203,16 +215,21 @@ impl SupervisorState {
         if self.workers.is_empty() && self.processes.is_empty() {
             return Ok(());
         }
-        let current = self.ensure_current_process()?;
-        let mut current = self.processes.swap_remove(current);
+
+        // Take the current server out of the list, so that the list holds only the other servers.
+        let index = self.ensure_current_process()?;
+        let mut current = self.processes.swap_remove(index);
         let result = self.push_state_to(&mut current);
         self.processes.push(current);
         result?;
-        let (idle, busy) = std::mem::take(&mut self.processes)
-            .into_iter()
-            .partition(|process| process.binary_id != self.binary_id && process.workers.is_empty());
-        self.processes = busy;
-        Vec::into_iter(idle).for_each(Process::stop_gracefully);
+
+        for process in std::mem::take(&mut self.processes) {
+            if process.binary_id != self.binary_id && process.workers.is_empty() {
+                process.stop_gracefully();
+            } else {
+                self.processes.push(process);
+            }
+        }
         Ok(())
     }
 
@@ -223,10 +240,15 @@ impl SupervisorState {
             self.has_run = true;
             return Ok(index);
         }
+
         let process = Process::start(&self.dir, &mut self.supervisor)?;
         // The binary may have been replaced since the daemon started.
         self.binary_id = process.binary_id;
-        self.restarted |= std::mem::replace(&mut self.has_run, true);
+        if self.has_run {
+            self.restarted = true;
+        }
+        self.has_run = true;
+
         self.processes.push(process);
         Ok(self.processes.len() - 1)
     }
@@ -240,32 +262,55 @@ impl SupervisorState {
             }
             entry.last_change = None;
         }
+
         for (name, worker) in &self.workers {
             let Some(sockets) = &worker.sockets else { continue };
-            let mut other_processes =
-                self.processes.iter_mut().filter(|other| other.workers.contains_key(name));
-            let other = other_processes.next();
-            let has_all_zones = || match &worker.spec {
-                WorkerSpec::Resolver(scope) => {
-                    scope.networks.iter().all(|id| self.zones.contains_key(id))
-                }
-                WorkerSpec::Relay(_) => true,
-            };
-            if current.workers.get(name) != Some(&worker.spec)
-                && (other.is_none() || has_all_zones())
-            {
+            let old_server =
+                self.processes.iter_mut().find(|other| other.workers.contains_key(name));
+
+            // After an upgrade, the new server has no zones until the daemon has sent them again.
+            // If it took over earlier, it could not resolve names that the old server still knows.
+            let is_up_to_date = current.workers.get(name) == Some(&worker.spec);
+            if !is_up_to_date && (old_server.is_none() || worker.has_all_zones(&self.zones)) {
                 current.start_worker(name, &worker.spec, sockets)?;
             }
-            if let Some(other) = other.filter(|_| current.workers.contains_key(name)) {
-                other.stop_worker(name, false)?;
+
+            if let Some(old_server) = old_server
+                && current.workers.contains_key(name)
+            {
+                old_server.stop_worker(name, false)?;
             }
         }
+
         for process in self.processes.iter_mut().chain([current]) {
-            let stale = process.workers.keys().filter(|id| !self.workers.contains_key(*id));
-            for id in stale.cloned().collect::<Vec<_>>() {
-                process.stop_worker(&id, true)?;
+            let stale: Vec<String> = process
+                .workers
+                .keys()
+                .filter(|name| !self.workers.contains_key(*name))
+                .cloned()
+                .collect();
+            for name in stale {
+                process.stop_worker(&name, true)?;
             }
         }
         Ok(())
+    }
+}
+
+impl Worker {
+    /// Returns whether `zones` covers all networks that the worker resolves names in.
+    fn has_all_zones(&self, zones: &HashMap<String, VersionedZone>) -> bool {
+        match &self.spec {
+            WorkerSpec::Resolver(scope) => scope.networks.iter().all(|id| zones.contains_key(id)),
+            WorkerSpec::Relay(_) => true,
+        }
+    }
+}
+
+/// Returns the ID of the task that a worker belongs to.
+fn task_id(worker_name: &str) -> &str {
+    match worker_name.split_once(PORT_SEPARATOR) {
+        Some((task, _port)) => task,
+        None => worker_name,
     }
 }
