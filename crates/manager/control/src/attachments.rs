@@ -124,7 +124,9 @@ fn sync_attachments(
     for (attachment, result) in requested.into_iter().zip(allocation.results) {
         match result {
             Ok(attachment) => attachments.push(attachment),
-            Err(reason) => rejected.push(rejection(attachment, ApiError::Conflict(reason))),
+            Err(error) => {
+                rejected.push(rejection(attachment, ApiError::Conflict(error.to_string())))
+            }
         }
     }
 

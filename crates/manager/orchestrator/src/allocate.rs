@@ -1,11 +1,12 @@
 //! Resource allocator: network subnets and VXLAN IDs, service virtual IPs and published ports, and task and node addresses.
 //!
-//! Allocation state is derived from the objects. An unreferenced address is free, so addresses cannot leak. Allocation
-//! failures are returned as messages, which the caller sets on the pending tasks. The control API has already rejected
-//! conflicting user requests. Networks with automatically allocated subnets get an additional subnet when they are
-//! exhausted.
+//! Allocation state is derived from the objects. An unreferenced address is free, so addresses
+//! cannot leak. The caller reports an [`AllocationError`] in the status of the pending tasks. The
+//! control API has already rejected conflicting user requests. Networks with automatically
+//! allocated subnets get an additional subnet when they are exhausted.
 
 mod address_pool;
+mod error;
 mod free_subnet;
 mod ipv6;
 mod network;
@@ -18,10 +19,11 @@ mod subnet;
 mod task;
 mod usage;
 
+pub use error::AllocationError;
 pub use free_subnet::host_routes;
 pub(crate) use network::{allocate_networks, release_networks};
 pub(crate) use node::{attach_node, needs_node_attachment};
-pub(crate) use pool::IpPools;
+pub(crate) use pool::{IpPools, network_name};
 pub(crate) use service::allocate_service;
 pub(crate) use static_address::has_obsolete_address;
 pub use static_address::holds_address;

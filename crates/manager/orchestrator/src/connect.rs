@@ -6,7 +6,7 @@ mod attachments;
 use swarm_api::{Network, NetworkAttachment, Node, Task};
 use swarm_raft_store::View;
 
-use super::allocate::{IpPools, allocate_address};
+use super::allocate::{AllocationError, IpPools, allocate_address};
 use super::pass::Pass;
 use super::pass::cache::PassCache;
 
@@ -23,6 +23,7 @@ pub struct ConnectResult {
 pub struct NetworkConnector(PassCache);
 
 impl NetworkConnector {
+    /// Indexes the addresses in `view`. Takes time proportional to the number of tasks.
     pub fn new(view: &View) -> Self {
         Self(PassCache::new(view))
     }
@@ -33,13 +34,15 @@ impl NetworkConnector {
         view: &View,
         task: &Task,
         attachment: NetworkAttachment,
-    ) -> Result<ConnectResult, String> {
+    ) -> Result<ConnectResult, AllocationError> {
         self.0.update(view);
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, 0, &mut no_ids);
         let mut pools = IpPools::new(&pass);
+
         let address =
             allocate_address(&mut pass, &mut pools, &task.node_id, &attachment.network_id)?;
+
         let mut task = task.clone();
         task.networks.push(NetworkAttachment { address, ..attachment });
         let node = pass.nodes.into_values().next();

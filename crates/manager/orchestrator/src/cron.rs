@@ -42,12 +42,14 @@ impl CronSchedule {
             let reason = error.to_string();
             ScheduleError::InvalidCron(text.clone(), reason.trim_end_matches('.').to_owned())
         })?;
+
         let zone = match schedule.timezone.as_str() {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled()
                 .get(name)
                 .map_err(|_| ScheduleError::UnknownTimeZone(name.to_owned()))?,
         };
+
         let parsed = CronSchedule { cron, zone };
         match parsed.next_after(0) {
             Some(_) => Ok(parsed),

@@ -19,27 +19,44 @@ pub fn explain(view: &View, service: &Service, task: Option<&Task>, now: i64) ->
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
+
     let mut cluster = scheduler_view(&pass);
     if let Some(task) = task {
         cluster.release_task(&task.node_id, &task.id);
     }
-    let (drivers, tasks) = (network_drivers(&pass), task.into_iter().collect::<Vec<_>>());
+
+    let drivers = network_drivers(&pass);
+    let tasks: Vec<&Task> = task.into_iter().collect();
     let Some(group) = task_group(service, &tasks, &drivers) else { return Vec::new() };
+
     // Without a task, evaluate the only slot of the service, or the slot that scaling up would add.
     let next_slot = if replicas(service) > 1 { replicas(service).saturating_add(1) } else { 1 };
     let claims = managed_claims(&pass, service, group.spec, task.map_or(next_slot, |t| t.slot));
+
     let mut fits = swarm_scheduler::explain(&cluster, &group, now);
     if !claims.is_empty() {
         let volumes: Vec<&Volume> =
             claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
         restrict_to_site(&pass, group.spec, &volumes, &mut fits);
     } else if let Some(preferred) = task.and_then(volume_node) {
-        fits.sort_by_key(|v| (v.rank == 0, v.node_id != preferred, v.rank));
-        let eligible = fits.iter_mut().filter(|v| v.rank > 0);
-        eligible.zip(1..).for_each(|(fit, rank)| fit.rank = rank);
-        fits.iter_mut().for_each(|fit| fit.has_volumes = fit.node_id == preferred);
+        prefer_node(preferred, &mut fits);
     }
+
     fits
+}
+
+/// Ranks `preferred` first among the eligible nodes. Rank 0 marks an ineligible node.
+fn prefer_node(preferred: &str, fits: &mut [NodeFit]) {
+    fits.sort_by_key(|fit| (fit.rank == 0, fit.node_id != preferred, fit.rank));
+
+    let mut next_rank = 1;
+    for fit in fits {
+        fit.has_volumes = fit.node_id == preferred;
+        if fit.rank > 0 {
+            fit.rank = next_rank;
+            next_rank += 1;
+        }
+    }
 }
 
 /// Excludes the nodes on which the task cannot use its managed volumes.
@@ -59,11 +76,12 @@ fn restrict_to_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume], fits:
         fit.failed_filters.push(failure);
         fit.rank = 0;
     }
+
     fits.sort_by_key(|fit| (fit.rank == 0, fit.rank, !fit.has_volumes));
 }
 
 /// Returns the node that holds the task's writable volumes, which is preferred for the slot's next task.
 fn volume_node(task: &Task) -> Option<&str> {
     let has_volumes = task.spec.as_ref().is_some_and(|spec| has_writable_volumes(spec));
-    Some(task.node_id.as_str()).filter(|node_id| has_volumes && !node_id.is_empty())
+    (has_volumes && !task.node_id.is_empty()).then_some(task.node_id.as_str())
 }

@@ -13,12 +13,15 @@ pub fn find_conflict(view: &View, settings: &HttpSettings, service: &Service) ->
 
 /// A port in host mode is available to a service whose constraints exclude the nodes that run the proxy.
 fn conflicts(view: &View, settings: &HttpSettings, service: &Service, port: &PortConfig) -> bool {
-    let runs_both = |node: &Node| {
-        settings.selects(node) && service.task_spec().is_none_or(|t| meets_constraints(node, t))
-    };
-    port.protocol() == Protocol::Tcp
-        && settings.ports().contains(&port.published)
-        && (port.is_ingress()
-            || settings.constraints.is_empty()
-            || view.all::<Node>().any(runs_both))
+    if port.protocol() != Protocol::Tcp || !settings.ports().contains(&port.published) {
+        return false;
+    }
+    if port.is_ingress() || settings.constraints.is_empty() {
+        return true;
+    }
+
+    view.all::<Node>().any(|node| {
+        settings.selects(node)
+            && service.task_spec().is_none_or(|spec| meets_constraints(node, spec))
+    })
 }

@@ -9,10 +9,14 @@ pub fn start_run(service: &mut Service, now: i64, message: &str) {
     let iteration = service.latest_run().map_or(0, |run| run.iteration) + 1;
     let allows_concurrent =
         service.schedule().is_some_and(|s| s.concurrency() == Concurrency::Allow);
+
     let runs = &mut service.job_status.get_or_insert_default().runs;
-    for run in runs.iter_mut().filter(|run| !allows_concurrent && run.state() == RunState::Active) {
-        finish_run(run, now, RunState::Replaced, format!("replaced by run {iteration}"));
+    if !allows_concurrent {
+        for run in runs.iter_mut().filter(|run| run.state() == RunState::Active) {
+            finish_run(run, now, RunState::Replaced, format!("replaced by run {iteration}"));
+        }
     }
+
     runs.push(JobRun {
         iteration,
         started_at: Some(from_nanos(now)),
@@ -37,6 +41,7 @@ pub fn prune_history(service: &mut Service) {
         Some(schedule) if schedule.history_limit == 0 => defaults::JOB_HISTORY,
         Some(schedule) => usize::try_from(schedule.history_limit).unwrap_or(usize::MAX),
     };
+
     let runs = &mut service.job_status.get_or_insert_default().runs;
     let finished = runs.iter().filter(|run| run.state() != RunState::Active).count();
     let mut excess = finished.saturating_sub(keep);
@@ -44,7 +49,9 @@ pub fn prune_history(service: &mut Service) {
     runs.retain(|run| {
         let should_prune =
             excess > 0 && run.state() != RunState::Active && Some(run.iteration) != newest;
-        excess -= usize::from(should_prune);
+        if should_prune {
+            excess -= 1;
+        }
         !should_prune
     });
 }

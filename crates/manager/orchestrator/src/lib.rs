@@ -42,7 +42,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::Service;
 use swarm_raft_store::View;
 
-pub use allocate::{AddressUsage, address_usage, holds_address, host_routes};
+pub use allocate::{AddressUsage, AllocationError, address_usage, holds_address, host_routes};
 pub use connect::NetworkConnector;
 pub use explain::explain;
 pub use orchestrate::global::should_have_task;
@@ -74,33 +74,46 @@ fn compute_scoped_plan(
     let view = cache.view();
     let mut owned_pass = Pass::new(cache, now, new_task_id);
     let pass = &mut owned_pass;
+
     if scope.full || scope.allocate_networks {
         allocate::allocate_networks(pass);
     }
+
     let mut services = scope.services(view);
     let mut nodes = scope.nodes(view);
     for node_id in scope.nodes_to_enforce(view) {
         orchestrate::enforce::evict_ineligible_tasks(pass, &node_id, &mut services);
     }
+
     let volume_wakeup_times = volume::reconcile_volumes(pass, scope.volumes(view), &mut services);
     let (wakeup_times, postponed_services) = orchestrate_all(pass, services);
+
     let mut pools = None;
     let waiting_services =
         schedule::schedule_pending(pass, &mut pools, wakeup_times.keys().cloned());
+
     let unattached =
         pass.tasks.values().flatten().filter(|task| allocate::needs_node_attachment(pass, task));
     nodes.extend(unattached.map(|task| task.node_id.clone()));
-    nodes.iter().for_each(|node_id| allocate::attach_node(pass, &mut pools, node_id));
+    for node_id in &nodes {
+        allocate::attach_node(pass, &mut pools, node_id);
+    }
     if scope.full || scope.allocate_networks || !nodes.is_empty() {
         allocate::release_networks(pass);
     }
-    let reconciled = || wakeup_times.keys().filter_map(|id| pass.service(id));
-    let is_blocked = |s: &&Service| {
-        depends_on::is_blocked(s) || (waiting_services.contains(&s.id) && joins_services(s))
-    };
-    let blocked_services = reconciled().filter(is_blocked).map(|s| s.id.clone()).collect();
-    let settled_services =
-        reconciled().filter(|s| is_settled(pass, s)).map(|s| s.id.clone()).collect();
+
+    let mut blocked_services = BTreeSet::new();
+    let mut settled_services = BTreeSet::new();
+    for service in wakeup_times.keys().filter_map(|id| pass.service(id)) {
+        let waits_for_others = waiting_services.contains(&service.id) && joins_services(service);
+        if depends_on::is_blocked(service) || waits_for_others {
+            blocked_services.insert(service.id.clone());
+        }
+        if is_settled(pass, service) {
+            settled_services.insert(service.id.clone());
+        }
+    }
+
     Plan {
         wakeup_times,
         volume_wakeup_times,
@@ -121,6 +134,7 @@ fn orchestrate_all(
     let mut services: Vec<String> = services.into_iter().collect();
     // The sort is stable, so services with equal priority remain in ID order.
     services.sort_by_key(|id| Reverse(pass.service(id).map(Service::priority)));
+
     let mut wakeup_times = BTreeMap::new();
     let mut services = services.into_iter();
     while pass.remaining_capacity() > 0

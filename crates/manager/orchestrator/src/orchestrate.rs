@@ -16,7 +16,7 @@ mod restart;
 pub(crate) mod settled;
 mod update;
 
-use swarm_api::{Task, TaskState};
+use swarm_api::TaskState;
 
 use super::pass::Pass;
 use super::pass::wake::WakeupTime;
@@ -33,15 +33,18 @@ pub(crate) fn orchestrate(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
 pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupTime {
     let mut wakeup = WakeupTime::default();
     orphan::orphan_tasks(pass, service_id, &mut wakeup);
+
     let Some(service) = pass.service(service_id).cloned() else {
         remove_all_tasks(pass, service_id);
         reap::shut_down_unassigned(pass, service_id);
         reap::reap_tasks(pass, service_id, None);
         return wakeup;
     };
+
     restart::restart_tasks(pass, &service, &mut wakeup);
     depends_on::mark_if_met(pass, &service);
     let service = update::canary::advance(pass, service);
+
     if service.is_job() {
         job::reconcile(pass, &service, &mut wakeup);
     } else {
@@ -50,6 +53,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
         } else {
             let stable = update::canary::stable_service(&service);
             replicated::scale(pass, stable.as_ref().unwrap_or(&service));
+
             // The remaining steps would read each task of a new service several times, and change nothing.
             let is_new = pass.view.task_summary(service_id).total == 0
                 && pass.tasks_of_service(service_id).next().is_some();
@@ -60,6 +64,7 @@ pub(crate) fn orchestrate_full(pass: &mut Pass<'_>, service_id: &str) -> WakeupT
         update::adopt_matching_tasks(pass, &service);
         update::advance_update(pass, &service, &mut wakeup);
     }
+
     let service = pass.service(service_id).cloned().unwrap_or(service);
     depends_on::request_wakeup(pass, &service, &mut wakeup);
     restart::shut_down_redundant(pass, &service);
@@ -75,8 +80,13 @@ fn remove_all_tasks(pass: &mut Pass<'_>, service_id: &str) {
     let ids: Vec<String> = pass.tasks_of_service(service_id).map(|t| t.id.clone()).collect();
     for id in ids {
         pass.raise_desired_state(&id, TaskState::Remove);
-        let node_removed = |t: &Task| !t.node_id.is_empty() && pass.node(&t.node_id).is_none();
-        if pass.task(&id).is_some_and(|t| !t.is_terminal() && node_removed(t)) {
+
+        // A removed node will never report that the task has stopped.
+        if let Some(task) = pass.task(&id)
+            && !task.is_terminal()
+            && !task.node_id.is_empty()
+            && pass.node(&task.node_id).is_none()
+        {
             pass.set_observed_state(&id, TaskState::Orphaned, "node was removed from the swarm");
         }
     }

@@ -140,16 +140,18 @@ impl<'a> Pass<'a> {
     pub(crate) fn tasks_of_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let created = self.created_by_service.get(service_id).into_iter().flatten();
         let stored = self.stored_tasks(service_id);
+        // Indexing lets the iterator own the `Rc` instead of borrowing from it.
         let stored = (0..stored.len()).map(move |index| stored[index]);
         self.with_pending_changes(stored).chain(created.filter_map(|id| self.task(id)))
     }
 
     fn stored_tasks(&self, service_id: &str) -> Rc<[&'a Task]> {
-        let mut recent = self.last_service_tasks.borrow_mut();
-        if recent.0 != service_id {
-            *recent = (service_id.to_owned(), self.view.tasks_by_service(service_id).collect());
+        let (cached_id, tasks) = &mut *self.last_service_tasks.borrow_mut();
+        if cached_id != service_id {
+            service_id.clone_into(cached_id);
+            *tasks = self.view.tasks_by_service(service_id).collect();
         }
-        Rc::clone(&recent.1)
+        Rc::clone(tasks)
     }
 
     /// Returns the tasks assigned or preassigned to the node.
@@ -176,6 +178,7 @@ impl<'a> Pass<'a> {
         if pending.unwrap_or(stored) == Some(&task) {
             return;
         }
+
         let is_new = stored.is_none() && pending.is_none();
         if stored.is_none_or(|stored| stored.node_id != task.node_id) {
             self.record_move(&task.id, &task.node_id);
@@ -204,6 +207,7 @@ impl<'a> Pass<'a> {
             edit(&mut task);
             return self.put_task(task);
         };
+
         // Edit in place: most tasks are edited several times in the pass that creates them.
         let Some(task) = pending else { return };
         let old_node_id = task.node_id.clone();
@@ -254,8 +258,11 @@ impl<'a> Pass<'a> {
 
     /// Returns the time of the task's last change, at most the current time. Tasks changed in this pass return the current time.
     pub(crate) fn changed_at(&self, task: &Task) -> i64 {
+        if self.tasks.contains_key(&task.id) {
+            return self.now;
+        }
+
         let stored = task.meta().and_then(|m| m.updated_at.as_ref().or(m.created_at.as_ref()));
-        let stored = stored.filter(|_| !self.tasks.contains_key(&task.id));
         stored.map_or(self.now, to_nanos).min(self.now)
     }
 

@@ -29,10 +29,15 @@ pub fn plan_relocations(view: &View, now: i64, limits: RebalanceLimits) -> Vec<R
     let mut no_ids = String::new;
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, now, &mut no_ids);
+
     let drivers = network_drivers(&pass);
-    let services = pass.all_services().filter_map(|s| Some((s, movable_tasks(&pass, s)?)));
-    let groups: Vec<_> =
-        services.filter_map(|(service, tasks)| task_group(service, &tasks, &drivers)).collect();
+    let mut groups = Vec::new();
+    for service in pass.all_services() {
+        if let Some(tasks) = movable_tasks(&pass, service) {
+            groups.extend(task_group(service, &tasks, &drivers));
+        }
+    }
+
     let moves = rebalance(&mut scheduler_view(&pass), &groups, now, limits);
     moves.iter().filter_map(|task_move| relocation(view, task_move)).collect()
 }
@@ -44,17 +49,28 @@ fn movable_tasks<'d>(pass: &'d Pass<'_>, service: &Service) -> Option<Vec<&'d Ta
     if is_updating || service.is_global() || !may_overlap(service) {
         return None;
     }
-    let is_running = |t: &&Task| t.should_run() && t.state() == TaskState::Running;
-    let mut tasks: Vec<&Task> = pass.tasks_of_service(&service.id).filter(is_running).collect();
+
+    let mut tasks: Vec<&Task> =
+        pass.tasks_of_service(&service.id).filter(|task| is_running(task)).collect();
     let has_all_replicas = tasks.len() as u64 >= replicas(service);
+
     // Skip tasks that are already being moved, and tasks that must stay with their volumes.
     tasks.retain(|t| t.eviction_reason.is_empty() && t.volumes.is_empty());
     (has_all_replicas && !tasks.is_empty()).then_some(tasks)
 }
 
+fn is_running(task: &Task) -> bool {
+    task.should_run() && task.state() == TaskState::Running
+}
+
+fn hostname(view: &View, node_id: &str) -> String {
+    view.get::<Node>(node_id).map_or(node_id, Node::hostname).to_owned()
+}
+
 fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
-    let host = |id: &str| view.get::<Node>(id).map_or(id, Node::hostname).to_owned();
-    let (from_hostname, to_hostname) = (host(&task_move.from), host(&task_move.to));
+    let from_hostname = hostname(view, &task_move.from);
+    let to_hostname = hostname(view, &task_move.to);
+
     let (from_count, to_count) = task_move.task_counts;
     let (subject, preposition) = match task_move.imbalance {
         Imbalance::SpreadBranches => ("tasks of the service", "around"),
@@ -65,6 +81,7 @@ fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
         "rebalanced: {from_count} {subject} are {preposition} {from_hostname}, {to_count} \
          {preposition} {to_hostname}"
     );
+
     Some(Relocation {
         task: view.get::<Task>(&task_move.task_id)?.clone(),
         from_hostname,
@@ -77,11 +94,9 @@ fn relocation(view: &View, task_move: &Move) -> Option<Relocation> {
 pub fn relocate(tx: &mut Transaction, moves: &[Relocation]) -> Result<usize, StoreError> {
     let mut count = 0;
     for relocation in moves {
-        let task = tx.view().get::<Task>(&relocation.task.id).cloned();
-        let Some(mut task) = task.filter(|t| t.should_run() && t.state() == TaskState::Running)
-        else {
-            continue;
-        };
+        let task = tx.view().get::<Task>(&relocation.task.id);
+        let Some(mut task) = task.filter(|task| is_running(task)).cloned() else { continue };
+
         task.eviction_reason.clone_from(&relocation.reason);
         tx.update(task)?;
         count += 1;

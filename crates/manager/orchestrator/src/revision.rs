@@ -6,6 +6,24 @@ use swarm_api::{Revision, Service, ServiceSpec};
 /// Maximum number of retained revisions, excluding the current spec.
 const MAX_REVISIONS: usize = 10;
 
+/// A revision that is not in the history. The message is meant to follow `service NAME`.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RevisionError {
+    #[error("has no version {number}: it has never been updated")]
+    NeverUpdated { number: u64 },
+    #[error(
+        "cannot roll back to version {number}: current version is {current}; available \
+         versions: {}",
+        join(.available)
+    )]
+    NotRetained { number: u64, current: u64, available: Vec<u64> },
+}
+
+fn join(numbers: &[u64]) -> String {
+    let numbers: Vec<String> = numbers.iter().map(ToString::to_string).collect();
+    numbers.join(", ")
+}
+
 /// Replaces the service's spec. The old spec becomes the previous spec and, unless only the scale changed, a revision.
 pub fn replace_spec(service: &mut Service, spec: ServiceSpec, now: Timestamp) {
     let Some(old) = service.spec.replace(spec.clone()) else { return };
@@ -30,22 +48,20 @@ pub fn current_number(service: &Service) -> u64 {
 }
 
 /// Returns the spec of revision `number` with the current replica count. The error lists the available revisions.
-pub fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, String> {
+pub fn restore_spec(service: &Service, number: u64) -> Result<ServiceSpec, RevisionError> {
+    if service.history.is_empty() {
+        return Err(RevisionError::NeverUpdated { number });
+    }
+
     let revision = service.history.iter().find(|revision| revision.number == number);
     let Some(spec) = revision.and_then(|revision| revision.spec.as_ref()) else {
-        let numbers = service.history.iter().map(|revision| revision.number.to_string());
-        let numbers: Vec<String> = numbers.collect();
-        return Err(if numbers.is_empty() {
-            format!("has no version {number}: it has never been updated")
-        } else {
-            format!(
-                "cannot roll back to version {number}: current version is {}; available \
-                 versions: {}",
-                current_number(service),
-                numbers.join(", ")
-            )
+        return Err(RevisionError::NotRetained {
+            number,
+            current: current_number(service),
+            available: service.history.iter().map(|revision| revision.number).collect(),
         });
     };
+
     let mode = service.spec.as_ref().and_then(|s| s.mode);
     let mut restored = ServiceSpec { mode, ..spec.clone() };
     restored.wake_if_needed(service);
@@ -110,11 +126,12 @@ mod tests {
     fn prunes_oldest_revisions_and_lists_available() {
         let service = service_after((1..=12).map(|image| spec_with(image, 1)));
         assert_eq!(service.history.len(), MAX_REVISIONS);
-        let error = restore_spec(&service, 2).unwrap_err();
+        let error = restore_spec(&service, 2).unwrap_err().to_string();
         assert!(error.contains("current version is 13; available versions: 3, 4,"), "{error}");
         assert!(
             restore_spec(&service_after(std::iter::empty()), 1)
                 .unwrap_err()
+                .to_string()
                 .contains("never been updated")
         );
     }

@@ -73,22 +73,17 @@ pub(super) struct Runner {
 
 impl Runner {
     pub(super) fn new(store: Store, clock: Clock) -> Runner {
-        let scope = Scope::full();
-        let (wakeup_times, waiting_services, blocked_services) =
-            (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
-        let settled_services = BTreeSet::new();
-        let (backlog, cache) = (Backlog::default(), PassCache::default());
         Runner {
             store,
             clock,
-            scope,
-            backlog,
-            cache,
-            wakeup_times,
+            scope: Scope::full(),
+            backlog: Backlog::default(),
+            cache: PassCache::default(),
+            wakeup_times: BTreeMap::new(),
             volume_wakeup_times: BTreeMap::new(),
-            waiting_services,
-            blocked_services,
-            settled_services,
+            waiting_services: BTreeSet::new(),
+            blocked_services: BTreeSet::new(),
+            settled_services: BTreeSet::new(),
         }
     }
 
@@ -100,6 +95,7 @@ impl Runner {
                 self.wait_for_commit_or_timer(&mut events).await;
                 continue;
             }
+
             let wrote = self.run_pass().await?;
             consecutive_writes = if wrote { consecutive_writes + 1 } else { 0 };
             if consecutive_writes > MAX_CONSECUTIVE_WRITES {
@@ -149,11 +145,16 @@ impl Runner {
 
     fn add_due_objects(&mut self) {
         let now = self.clock.now_nanos();
-        let due =
-            self.wakeup_times.iter().filter(|(_, time)| **time <= now).map(|(id, _)| id.clone());
-        self.scope.services.extend(due);
-        let due = self.volume_wakeup_times.iter().filter(|(_, time)| **time <= now);
-        due.for_each(|(id, _)| self.scope.add_volume(id));
+        for (id, time) in &self.wakeup_times {
+            if *time <= now {
+                self.scope.services.insert(id.clone());
+            }
+        }
+        for (id, time) in &self.volume_wakeup_times {
+            if *time <= now {
+                self.scope.add_volume(id);
+            }
+        }
     }
 
     /// Returns the pending wake-up times by service or volume ID.
@@ -166,6 +167,7 @@ impl Runner {
         let now = self.clock.now_nanos();
         let next = self.wakeup_times().map(|(_, time)| time).min();
         let delay = next.map(|time| time.saturating_sub(now).max(0).unsigned_abs());
+
         let timer = async {
             match delay {
                 Some(nanos) => tokio::time::sleep(Duration::from_nanos(nanos)).await,
@@ -182,10 +184,12 @@ impl Runner {
     pub(super) async fn run_pass(&mut self) -> Result<bool, ReconcileError> {
         let mut scope = std::mem::take(&mut self.scope);
         let view = self.store.view();
+
         // Update the cache outside the transaction, so that a large update does not block other writers.
         self.cache.update(&view);
         self.backlog.defer_full_scope(&mut scope, &view);
         self.backlog.take_batch(&mut scope);
+
         // A task that waits for preempted tasks to stop keeps its reservation only if it is scheduled again in every pass.
         let spec = view.cluster().and_then(|c| c.spec.clone());
         if scope.retry_waiting || spec.is_some_and(|s| s.preemption) {
@@ -193,6 +197,7 @@ impl Runner {
         }
         // The dependencies of blocked services may have changed.
         scope.services.extend(self.blocked_services.iter().cloned());
+
         let now = self.clock.now_nanos();
         let result = self
             .store
@@ -209,19 +214,22 @@ impl Runner {
                 Ok::<_, StoreError>((plan, has_writes, is_fully_applied))
             })
             .await;
+
         match result {
             Ok((plan, has_writes, is_fully_applied)) => {
                 self.record_plan(&plan);
                 if is_fully_applied {
                     self.scope.services.extend(plan.postponed_services.iter().cloned());
                 } else {
+                    // The commit was full. The next pass computes the remaining writes again.
                     self.scope = scope;
                 }
                 Ok(has_writes)
             }
             Err(error) => {
                 self.scope = scope;
-                handle_error(error).await.map(|()| false)
+                handle_error(error).await?;
+                Ok(false)
             }
         }
     }
@@ -236,12 +244,14 @@ impl Runner {
                 None => self.wakeup_times.remove(service_id),
             };
         }
+
         for (volume_id, wakeup) in &plan.volume_wakeup_times {
             match wakeup {
                 Some(time) => self.volume_wakeup_times.insert(volume_id.clone(), *time),
                 None => self.volume_wakeup_times.remove(volume_id),
             };
         }
+
         self.waiting_services.extend(plan.waiting_services.iter().cloned());
         self.blocked_services.extend(plan.blocked_services.iter().cloned());
         self.settled_services.extend(plan.settled_services.iter().cloned());

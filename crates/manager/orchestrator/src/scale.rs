@@ -23,14 +23,17 @@ pub async fn commit(
                 && still_applies(service)
         });
         let Some(mut service) = current.cloned() else { return Ok(false) };
+
         let mode = service.spec.as_mut().and_then(|s| s.mode.as_mut());
         let Some(Mode::Replicated(mode)) = mode else { return Ok(false) };
         mode.replicas = event.to;
+
         service.scale_events.push(event.clone());
         let excess = service.scale_events.len().saturating_sub(MAX_SCALE_EVENTS);
         service.scale_events.drain(..excess);
         tx.update(service).map(|()| true)
     });
+
     if result.await? {
         let name = evaluated.spec_name();
         tracing::info!(service = name, event.from, event.to, event.reason, "scaled service");

@@ -1,14 +1,12 @@
 //! Assigns pending tasks to nodes. The scheduler selects a node, the allocator assigns addresses, and tasks that remain
 //! pending get a status message with the reason.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{
-    GenericResource, NetworkAttachmentConfig, Node, PlacementStrategy, Service, Task, TaskState,
-};
+use swarm_api::{Node, PlacementStrategy, Service, Task, TaskState};
 use swarm_scheduler::{Candidate, ClusterView, Decision, Outcome, Preemption, TaskGroup, schedule};
 
-use super::allocate::{IpPools, allocate_service, attach_task};
+use super::allocate::{AllocationError, IpPools, allocate_service, attach_task};
 use super::orchestrate::depends_on;
 use super::pass::Pass;
 
@@ -28,34 +26,40 @@ pub(crate) fn schedule_pending(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
     services: impl Iterator<Item = String>,
-) -> std::collections::BTreeSet<String> {
+) -> BTreeSet<String> {
     let mut pending = PendingTasks::new();
     let services: Vec<String> = services.collect();
     for service_id in &services {
-        let allocated = allocate_service(pass, pools, service_id);
-        let blocked = pass.service(service_id).and_then(|service| {
-            Some((service.spec_version, depends_on::wait_reason(pass, service)?))
-        });
+        if let Err(error) = allocate_service(pass, pools, service_id) {
+            let reason = error.to_string();
+            for task in pending_tasks(pass, service_id) {
+                pass.set_observed_state(&task.id, TaskState::Pending, &reason);
+            }
+            continue;
+        }
+
+        // Only tasks of the current spec version wait for dependencies.
+        let service = pass.service(service_id);
+        let current_version = service.map(|service| service.spec_version);
+        let wait_reason = service.and_then(|service| depends_on::wait_reason(pass, service));
         for task in pending_tasks(pass, service_id) {
-            match (&allocated, &blocked) {
-                // Tasks of a previous spec version do not wait for dependencies.
-                (Ok(()), Some((version, reason))) if task.spec_version == *version => {
-                    pass.set_observed_state(&task.id, TaskState::Pending, reason);
-                }
-                (Ok(()), _) => {
-                    let group = (service_id.clone(), task.spec_version);
-                    pending.entry(group).or_default().push(task);
-                }
-                (Err(reason), _) => pass.set_observed_state(&task.id, TaskState::Pending, reason),
+            if let Some(reason) = &wait_reason
+                && current_version == Some(task.spec_version)
+            {
+                pass.set_observed_state(&task.id, TaskState::Pending, reason);
+            } else {
+                let group = (service_id.clone(), task.spec_version);
+                pending.entry(group).or_default().push(task);
             }
         }
     }
+
     if !pending.is_empty() {
         assign_pending_tasks(pass, pools, pending);
     }
+
     // Include tasks that remain pending without any change.
-    let has_pending = |id: &String| pass.tasks_of_service(id).any(is_pending);
-    services.into_iter().filter(has_pending).collect()
+    services.into_iter().filter(|id| pass.tasks_of_service(id).any(is_pending)).collect()
 }
 
 /// Returns whether the task should run but has not been assigned to a node.
@@ -89,6 +93,7 @@ fn place_tasks(
         .filter_map(|(id, _)| Some((id.clone(), pass.service(id)?.clone())))
         .collect();
     let drivers = network_drivers(pass);
+
     let mut decisions = Vec::new();
     for mut tasks in batch::split_by_priority(pass, pending) {
         let mut stateful =
@@ -96,6 +101,7 @@ fn place_tasks(
         decisions.extend(stateful.place_all(pass, &mut tasks));
         decisions.extend(schedule_groups(pass, cluster, &tasks, &services, &drivers));
     }
+
     for decision in decisions {
         let service = pass.task(&decision.task_id).and_then(|t| services.get(&t.service_id));
         if let Some(service) = service {
@@ -112,18 +118,21 @@ fn schedule_groups(
     services: &BTreeMap<String, Service>,
     drivers: &BTreeMap<String, String>,
 ) -> Vec<Decision> {
-    let mut groups: Vec<TaskGroup<'_>> = pending
-        .iter()
-        .filter_map(|((service_id, _), tasks)| {
-            let tasks: Vec<&Task> = tasks.iter().collect();
-            task_group(services.get(service_id.as_str())?, &tasks, drivers)
-        })
-        .collect();
+    let mut groups: Vec<TaskGroup<'_>> = Vec::new();
+    for ((service_id, _), tasks) in pending {
+        let Some(service) = services.get(service_id) else { continue };
+        let tasks: Vec<&Task> = tasks.iter().collect();
+        groups.extend(task_group(service, &tasks, drivers));
+    }
+
     // The sort is stable, so groups with equal priority remain in service ID order.
     groups.sort_by_key(|group| {
         std::cmp::Reverse(services.get(group.service_id).map(Service::priority))
     });
-    groups.iter_mut().for_each(|group| predecessor::set_predecessors(pass, group));
+    for group in &mut groups {
+        predecessor::set_predecessors(pass, group);
+    }
+
     let mut decisions = schedule_with_affinity(pass, cluster, &mut groups);
     decisions.extend(schedule(cluster, &groups, pass.now));
     decisions
@@ -142,6 +151,7 @@ fn apply_decision(
         Outcome::StopFirst { reason, .. } => Some(reason.clone()),
         _ => None,
     };
+
     let reason = match decision.outcome {
         Outcome::Unschedulable(reason) => reason,
         Outcome::Preempt(preemption) => {
@@ -150,15 +160,24 @@ fn apply_decision(
             preempt(pass, service, &task, &preemption)
         }
         Outcome::Assigned(node_id) | Outcome::StopFirst { node_id, .. } => {
-            let generic_resources = cluster.assigned_generic_resources(&node_id, &task.id).to_vec();
-            let assignment = (node_id.as_str(), generic_resources, stop_first_reason.as_deref());
-            let Err(reason) = assign_to_node(pass, pools, service, &task, assignment) else {
-                return Some(node_id);
-            };
-            cluster.release_task(&node_id, &task.id);
-            predecessor::reclaim_address(pass, pools, &task, reason)
+            match assign_to_node(
+                pass,
+                pools,
+                cluster,
+                service,
+                &task,
+                &node_id,
+                stop_first_reason.as_deref(),
+            ) {
+                Ok(()) => return Some(node_id),
+                Err(error) => {
+                    cluster.release_task(&node_id, &task.id);
+                    predecessor::reclaim_address(pass, pools, &task, &error)
+                }
+            }
         }
     };
+
     pass.set_observed_state(&task.id, TaskState::Pending, &reason);
     None
 }
@@ -169,15 +188,18 @@ pub(crate) fn task_group<'a>(
     tasks: &[&'a Task],
     drivers: &'a BTreeMap<String, String>,
 ) -> Option<TaskGroup<'a>> {
-    let first = tasks.first();
-    let spec = first.map_or_else(|| service.task_spec(), |task| task.spec.as_deref())?;
-    let network = |config: &'a NetworkAttachmentConfig| drivers.get(&config.target);
+    let (spec, spec_version) = match tasks.first() {
+        Some(task) => (task.spec.as_deref()?, task.spec_version),
+        None => (service.task_spec()?, service.spec_version),
+    };
+    let network_drivers = spec.networks.iter().filter_map(|config| drivers.get(&config.target));
+
     Some(TaskGroup {
         service_id: &service.id,
-        spec_version: first.map_or(service.spec_version, |task| task.spec_version),
+        spec_version,
         spec,
         ports: service.endpoint.as_ref().map_or(&[][..], |e| &e.ports),
-        network_drivers: spec.networks.iter().filter_map(network).map(String::as_str).collect(),
+        network_drivers: network_drivers.map(String::as_str).collect(),
         tasks: tasks.iter().map(|task| candidate(task)).collect(),
     })
 }
@@ -194,6 +216,7 @@ fn preempt(pass: &mut Pass<'_>, service: &Service, task: &Task, preemption: &Pre
         pass.edit_task(id, |t| t.eviction_reason.clone_from(&reason));
         pass.raise_desired_state(id, TaskState::Shutdown);
     }
+
     let host = pass.node(&preemption.node_id).map_or("", Node::hostname);
     if preemption.victims.is_empty() {
         format!("waiting for tasks to stop on {host}")
@@ -207,20 +230,19 @@ fn candidate(task: &Task) -> Candidate<'_> {
     Candidate { task_id: &task.id, node_id, predecessor: None }
 }
 
+/// Allocates the task's addresses and records the scheduler's decision in the task.
 fn assign_to_node(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
+    cluster: &ClusterView,
     service: &Service,
     task: &Task,
-    (node_id, generic_resources, stop_first_reason): (&str, Vec<GenericResource>, Option<&str>),
-) -> Result<(), String> {
+    node_id: &str,
+    stop_first_reason: Option<&str>,
+) -> Result<(), AllocationError> {
     let pools = pools.get_or_insert_with(|| IpPools::new(pass));
     let networks = attach_task(pass, pools, service, task, node_id)?;
-    let message = if task.node_id.is_empty() {
-        "scheduler assigned task to node"
-    } else {
-        "scheduler confirmed task can run on preassigned node"
-    };
+    let generic_resources = cluster.assigned_generic_resources(node_id, &task.id).to_vec();
 
     let is_stop_first = stop_first_reason.is_some();
     let stop_first_reason = stop_first_reason.unwrap_or_default();
@@ -232,11 +254,15 @@ fn assign_to_node(
         stop_first_reason.clone_into(&mut t.stop_first_reason);
         t.endpoint.clone_from(&service.endpoint);
     });
-    let message = if stop_first_reason.is_empty() {
-        message.to_owned()
+
+    let mut message = if task.node_id.is_empty() {
+        "scheduler assigned task to node".to_owned()
     } else {
-        format!("{message} (stop-first: {stop_first_reason})")
+        "scheduler confirmed task can run on preassigned node".to_owned()
     };
+    if !stop_first_reason.is_empty() {
+        message += &format!(" (stop-first: {stop_first_reason})");
+    }
     pass.set_observed_state(&task.id, TaskState::Assigned, &message);
     Ok(())
 }
@@ -254,20 +280,30 @@ fn apply_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
         cluster.apply_task_change(pass.view.get(id), task.as_deref());
     }
+
     let spec = pass.view.cluster().and_then(|c| c.spec.as_ref());
     cluster.strategy = spec.map_or(PlacementStrategy::Spread, |s| s.placement_strategy());
-    let priority_entry = |s: &Service| (s.priority() != 0).then(|| (s.id.clone(), s.priority()));
-    cluster.priorities = spec
-        .is_some_and(|s| s.preemption)
-        .then(|| pass.all_services().filter_map(priority_entry).collect());
+
+    // The scheduler preempts tasks only if it is given priorities.
+    cluster.priorities = None;
+    if spec.is_some_and(|spec| spec.preemption) {
+        let prioritized = pass.all_services().filter(|service| service.priority() != 0);
+        cluster.priorities =
+            Some(prioritized.map(|service| (service.id.clone(), service.priority())).collect());
+    }
 }
 
 /// Reverts the pending changes and placements, restoring the scheduler view to the stored state.
 fn revert_pass_changes(pass: &Pass<'_>, cluster: &mut ClusterView) {
     for (id, task) in &pass.tasks {
-        task.iter().for_each(|task| cluster.remove_task(task));
-        pass.view.get::<Task>(id).into_iter().for_each(|task| cluster.put_task(task));
+        if let Some(task) = task {
+            cluster.remove_task(task);
+        }
+        if let Some(stored) = pass.view.get::<Task>(id) {
+            cluster.put_task(stored);
+        }
     }
+
     cluster.strategy = PlacementStrategy::default();
     cluster.priorities = None;
 }

@@ -37,50 +37,65 @@ pub async fn simulate(
     });
     let end = start.saturating_add(nanos(MAX_SIMULATED_TIME));
     let started = Instant::now();
+
     let mut runner = Runner::new(store.clone(), clock.clone());
     let mut events = store.subscribe();
     let mut agents = SimulatedAgents { changed_task_ids: None, events: store.subscribe() };
+
     for _ in 0..MAX_STEPS {
         if started.elapsed() > MAX_REAL_TIME || cancel.is_cancelled() {
             return Ok(false);
         }
+
+        // Each step does the first of these that is possible: run a pass, let the agents report,
+        // pass a canary step, or advance the clock.
         let now = time.load(Ordering::Relaxed);
         if runner.collect_work(&mut events) {
             runner.run_pass().await?;
-        } else if !agents.report(store, &clock).await.map_err(ReconcileError::Store)?
-            && !store.transact(now, pass_canary_steps).await.map_err(ReconcileError::Store)?
-        {
-            let view = store.view();
-            // Ignore cron jobs, which never converge.
-            let next_wake = |(id, wake_at): (&str, i64)| {
-                (!is_cron_job(&view, id) && wake_at <= end).then_some(wake_at)
-            };
-            match runner.wakeup_times().filter_map(next_wake).min() {
-                Some(wake_at) => time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed),
-                None => return Ok(true),
-            }
+            continue;
         }
+        if agents.report(store, &clock).await.map_err(ReconcileError::Store)? {
+            continue;
+        }
+        if store.transact(now, pass_canary_steps).await.map_err(ReconcileError::Store)? {
+            continue;
+        }
+
+        // Ignore cron jobs, which never converge.
+        let view = store.view();
+        let next_wakeup = runner
+            .wakeup_times()
+            .filter(|(id, wake_at)| !is_cron_job(&view, id) && *wake_at <= end)
+            .map(|(_, wake_at)| wake_at)
+            .min();
+        let Some(wake_at) = next_wakeup else { return Ok(true) };
+        time.store(wake_at.max(now.saturating_add(1)), Ordering::Relaxed);
     }
+
     Ok(false)
 }
 
 /// Passes the canary steps whose tasks are running, because a simulation has no traffic. Returns whether there was one.
 fn pass_canary_steps(tx: &mut Transaction) -> Result<bool, StoreError> {
-    let is_measuring = |service: &&Service| {
-        let Some((state, config)) = service.canary.as_ref().zip(service.canary_config()) else {
-            return false;
-        };
-        state.verdict.is_none()
-            && state.percent >= config.step_percent(state.step)
-            && !service.is_update_paused()
-    };
-    let services: Vec<Service> = tx.view().all::<Service>().filter(is_measuring).cloned().collect();
+    let services: Vec<Service> =
+        tx.view().all::<Service>().filter(|service| awaits_verdict(service)).cloned().collect();
     let has_passed = !services.is_empty();
     for mut service in services {
-        service.canary.iter_mut().for_each(|state| state.set_verdict(CanaryVerdict::Pass));
+        if let Some(state) = &mut service.canary {
+            state.set_verdict(CanaryVerdict::Pass);
+        }
         tx.update(service)?;
     }
     Ok(has_passed)
+}
+
+fn awaits_verdict(service: &Service) -> bool {
+    let (Some(state), Some(config)) = (&service.canary, service.canary_config()) else {
+        return false;
+    };
+    state.verdict.is_none()
+        && state.percent >= config.step_percent(state.step)
+        && !service.is_update_paused()
 }
 
 fn is_cron_job(view: &View, service_id: &str) -> bool {
@@ -106,15 +121,18 @@ impl SimulatedAgents {
                 view.all::<Task>().filter(|t| t.occupies_node()).map(|t| t.id.clone()).collect()
             }
         };
+
         let tasks = pending.iter().filter_map(|id| view.get::<Task>(id));
         let updates: Vec<(&str, TaskStatusUpdate)> = tasks
             .filter_map(|task| Some((task.node_id.as_str(), next_status(&view, task)?)))
             .collect();
+
         // A commit lets these tasks proceed without changing them.
         let awaiting = pending.iter().filter(|id| {
             view.get::<Task>(id).is_some_and(|task| volume::is_awaiting_volumes(&view, task))
         });
         self.changed_task_ids = Some(awaiting.cloned().collect());
+
         let updates: Vec<_> = updates.iter().map(|(node_id, update)| (*node_id, update)).collect();
         record_task_statuses(store, clock, &updates).await?;
         let has_progress = store.transact(clock.now_nanos(), volume::report_operations).await?;
@@ -146,9 +164,13 @@ fn next_status(view: &View, task: &Task) -> Option<TaskStatusUpdate> {
         desired if desired < TaskState::Shutdown => desired,
         _ => TaskState::Shutdown,
     };
-    let status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+
     let was_awaiting = task.status.as_ref().is_some_and(|status| status.awaiting_volumes);
-    let has_changed = state > task.state() || awaiting_volumes && !was_awaiting;
-    let should_report = reachable && task.occupies_node() && has_changed;
-    should_report.then(|| TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
+    let has_changed = state > task.state() || (awaiting_volumes && !was_awaiting);
+    if !reachable || !task.occupies_node() || !has_changed {
+        return None;
+    }
+
+    let status = TaskStatus { state: state.into(), awaiting_volumes, ..TaskStatus::default() };
+    Some(TaskStatusUpdate { task_id: task.id.clone(), status: Some(status) })
 }

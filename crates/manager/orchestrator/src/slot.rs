@@ -49,6 +49,7 @@ pub(crate) fn tasks_by_slot<'d>(
     for task in pass.tasks_of_service(service_id) {
         slots.entry(Slot::for_task(task)).or_default().push(task);
     }
+
     for tasks in slots.values_mut() {
         tasks.sort_by(|a, b| (pass.creation_order(a), &a.id).cmp(&(pass.creation_order(b), &b.id)));
     }
@@ -104,8 +105,13 @@ pub(crate) fn update_order(service: &Service, config: Option<&UpdateConfig>) -> 
 /// Returns the reason two tasks of a slot can never run concurrently, even on different nodes.
 pub(crate) fn exclusivity_reason(service: &Service) -> Option<&'static str> {
     let spec = service.task_spec()?;
-    let for_address = spec.has_static_address().then_some("tasks cannot share a static address");
-    spec.singleton.then_some("singleton tasks cannot overlap").or(for_address)
+    if spec.singleton {
+        Some("singleton tasks cannot overlap")
+    } else if spec.has_static_address() {
+        Some("tasks cannot share a static address")
+    } else {
+        None
+    }
 }
 
 /// Returns whether the task starts only after its predecessor has stopped.
@@ -119,7 +125,8 @@ pub(crate) fn is_stop_first(service: &Service, task: &Task) -> bool {
 /// Returns whether the task is ready to start and is waiting only for its predecessor.
 pub(crate) fn is_prepared(pass: &Pass<'_>, task: &Task) -> bool {
     let due = task.start_after.as_ref().map(to_nanos).is_none_or(|at| at <= pass.now);
-    (task.desired_state(), task.state()) == (TaskState::Ready, TaskState::Ready)
+    task.desired_state() == TaskState::Ready
+        && task.state() == TaskState::Ready
         && due
         && !awaits_commit(pass, task)
         && NodeCondition::for_task(pass, task) == NodeCondition::Healthy

@@ -29,16 +29,19 @@ pub async fn record_task_statuses(
     clock: &Clock,
     updates: &[(&str, &TaskStatusUpdate)],
 ) -> Result<Vec<RejectedStatus>, StoreError> {
-    let (mut remaining, mut rejected) = (updates, Vec::new());
-    while let Some(first) = remaining.first() {
+    let mut remaining = updates;
+    let mut rejected = Vec::new();
+    while let Some((_, first)) = remaining.first() {
         let now = clock.now_nanos();
         let result = store.transact(now, |tx| write_partial_batch(tx, remaining, now)).await;
         let processed = match result {
             Ok(count) => count,
             // Further updates are added only if they fit, so the first update alone must be too large.
             Err(error @ StoreError::TooLarge { .. }) => {
-                let (task_id, reason) = (first.1.task_id.clone(), error.to_string());
-                rejected.push(RejectedStatus { task_id, reason });
+                rejected.push(RejectedStatus {
+                    task_id: first.task_id.clone(),
+                    reason: error.to_string(),
+                });
                 1
             }
             Err(error) => return Err(error),
@@ -77,10 +80,12 @@ fn apply_update(
     if task.node_id != *node_id {
         return None;
     }
+
     let status = sanitize(task, update.status.as_ref()?);
     if !should_store(task, &status) {
         return None;
     }
+
     let mut task = task.clone();
     let state_advances = status.state() > task.state();
     let previous_timestamp = task.status.as_ref().and_then(|s| s.timestamp);
@@ -88,12 +93,14 @@ fn apply_update(
     if state_advances && status.state() == TaskState::Running {
         task.running_since = timestamp;
     }
+
     task.networks.retain(|attachment| !is_detached(attachment, &status));
     // The managers leave an address empty only in a network that is configured per node.
     for attachment in task.networks.iter_mut().filter(|attachment| attachment.address.is_empty()) {
         let reported = status.allocated_addresses.get(&attachment.network_id);
         attachment.address = reported.cloned().unwrap_or_default();
     }
+
     task.status = Some(TaskStatus { timestamp, ..status });
     Some(task)
 }
@@ -101,15 +108,18 @@ fn apply_update(
 /// Sanitizes a reported status: truncates messages and limits ports, networks and volumes to the task's own.
 fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
     let mut status = status.clone();
+
     // A node may report only `NodeRestarted`, and only for a running task. Managers set the other termination reasons.
     if status.termination_reason() != TerminationReason::NodeRestarted
         || task.state() != TaskState::Running
     {
         status.set_termination_reason(TerminationReason::Unspecified);
     }
+
     status.truncate_messages();
     status.host_ports.truncate(task.endpoint.as_ref().map_or(0, |endpoint| endpoint.ports.len()));
     status.host_ports.retain(|port| port.encoded_len() <= MAX_HOST_PORT_BYTES);
+
     if status.container.as_ref().is_some_and(|c| c.encoded_len() > MAX_CONTAINER_STATUS_BYTES) {
         status.container = None;
     }
@@ -120,24 +130,33 @@ fn sanitize(task: &Task, status: &TaskStatus) -> TaskStatus {
         // The ID could be another task's, and would redirect `exec` and DNS lookups to this node.
         container.container_id.clear();
     }
+
     status
         .connected_networks
         .retain(|id| task.networks.iter().any(|attachment| attachment.network_id == *id));
-    status.allocated_addresses.retain(|id, address| {
-        let is_unicast = |ip: Ipv4Addr| {
-            !(ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast())
-        };
-        let is_accepted = |attachment: &NetworkAttachment| {
-            attachment.network_id == *id
-                && (attachment.address.is_empty() || attachment.address == *address)
-        };
-        address.parse().is_ok_and(is_unicast) && task.networks.iter().any(is_accepted)
-    });
+    status
+        .allocated_addresses
+        .retain(|network_id, address| accepts_address(task, network_id, address));
+
     status.awaiting_volumes &= !task.volumes.is_empty() && status.state() < TaskState::Running;
     let mount_count = task.spec.as_deref().map_or(0, |spec| claim::named_mounts(spec).count());
     status.created_volumes.truncate(mount_count);
     status.created_volumes.retain(|volume| name::validate_volume(volume).is_ok());
     status
+}
+
+/// Returns whether a node may report `address` for the task: it must be a unicast address, in one
+/// of the task's networks, and must not replace an address that the task already has.
+fn accepts_address(task: &Task, network_id: &str, address: &str) -> bool {
+    let Ok(ip) = address.parse::<Ipv4Addr>() else { return false };
+    if ip.is_unspecified() || ip.is_loopback() || ip.is_multicast() || ip.is_broadcast() {
+        return false;
+    }
+
+    task.networks.iter().any(|attachment| {
+        attachment.network_id == network_id
+            && (attachment.address.is_empty() || attachment.address == address)
+    })
 }
 
 /// Returns whether the task has finished detaching from the network.
@@ -149,14 +168,16 @@ fn is_detached(attachment: &NetworkAttachment, status: &TaskStatus) -> bool {
 /// stored status or completes a network detachment.
 fn should_store(task: &Task, status: &TaskStatus) -> bool {
     let reportable = TaskState::Assigned..=TaskState::Rejected;
-    if !reportable.contains(&status.state()) || task.is_terminal() {
+    if !reportable.contains(&status.state()) || task.is_terminal() || status.state() < task.state()
+    {
         return false;
     }
-    let is_unchanged = |previous: &TaskStatus| {
-        let timestamp = previous.timestamp;
-        previous.state == status.state && TaskStatus { timestamp, ..status.clone() } == *previous
-    };
-    let completes_detach = task.networks.iter().any(|attachment| is_detached(attachment, status));
-    status.state() >= task.state()
-        && (completes_detach || !task.status.as_ref().is_some_and(is_unchanged))
+    if task.networks.iter().any(|attachment| is_detached(attachment, status)) {
+        return true;
+    }
+
+    // The stored timestamp is the leader's, so it is excluded from the comparison.
+    let Some(previous) = &task.status else { return true };
+    previous.state != status.state
+        || TaskStatus { timestamp: previous.timestamp, ..status.clone() } != *previous
 }

@@ -55,7 +55,9 @@ impl World {
             ..Default::default()
         });
         world.create_network("ingress", |spec| spec.ingress = true);
-        nodes.iter().for_each(|id| world.add_node(id));
+        for id in nodes {
+            world.add_node(id);
+        }
         world
     }
 
@@ -132,6 +134,7 @@ impl World {
             ..Default::default()
         };
         change(&mut spec);
+
         let mut service =
             Service { id: name.into(), spec: Some(spec), spec_version: 1, ..Default::default() };
         if service.is_job() && service.schedule().is_none() {
@@ -163,16 +166,19 @@ impl World {
 
     /// Runs and commits one pass.
     pub fn run_pass(&mut self) -> Plan {
-        let (now, task_count) = (self.now, &mut self.task_count);
+        let now = self.now;
+        let task_count = &mut self.task_count;
         let result = self.store.transact(now, |tx| {
             let mut ids = || {
                 *task_count += 1;
                 format!("t{task_count:04}")
             };
+
             let cache = PassCache::new(tx.view());
             let plan = compute_scoped_plan(&cache, now, &mut ids, &Scope::full());
             let unchanged = *cache.scheduler_view() == *PassCache::new(tx.view()).scheduler_view();
             assert!(unchanged, "pass should restore the cached scheduler view");
+
             plan.clone().apply(tx)?;
             Ok::<_, StoreError>(plan)
         });
@@ -255,6 +261,7 @@ impl World {
             if !reachable || !assigned {
                 continue;
             }
+
             if is_awaiting_volumes(&view, task) {
                 if task.state() == TaskState::Assigned {
                     self.report_state(&task.id, TaskState::Preparing);
@@ -264,6 +271,7 @@ impl World {
                 }
                 continue;
             }
+
             let image = &task.spec.as_ref().unwrap().container.as_ref().unwrap().image;
             let next = match task.desired_state() {
                 TaskState::Running | TaskState::Complete if image.contains("bad") => {

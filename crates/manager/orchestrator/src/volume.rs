@@ -36,18 +36,23 @@ pub(crate) fn reconcile_volumes(
 ) -> BTreeMap<String, Option<i64>> {
     let deadlines = operation::advance_all(pass);
     ids.extend(deadlines.keys().cloned());
+
     let mut wakeup_times = BTreeMap::new();
     for id in ids {
         let mut wakeup: WakeupTime = deadlines.get(&id).copied().unwrap_or_default();
         copies::reconcile(pass, &id, &mut wakeup);
         replace::replace_stale_tasks(pass, &id);
         if let Some(volume) = pass.volume(&id) {
-            let retry_at = retry::retry_time(volume, pass.now);
-            let times = retry_at.into_iter().chain(retry::resume_deadline(volume, pass.now));
-            times.for_each(|time| wakeup.request_at(time));
+            if let Some(time) = retry::retry_time(volume, pass.now) {
+                wakeup.request_at(time);
+            }
+            if let Some(time) = retry::resume_deadline(volume, pass.now) {
+                wakeup.request_at(time);
+            }
         }
         wakeup_times.insert(id, wakeup.earliest());
     }
+
     services.extend(pass.tasks.values().flatten().map(|task| task.service_id.clone()));
     wakeup_times
 }
@@ -57,16 +62,21 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
     let name = volume.name();
     let options =
         format!("run 'swarmctl volume restore {name}' or 'swarmctl volume abandon {name}'");
+
     if volume.node_id.is_empty() {
         // A volume that exists only as the destination of a restore must not be replaced by an empty one.
         let restore =
             volume.history.iter().rfind(|op| op.kind() == VolumeOperationKind::Restore)?;
         let is_unrestored =
             restore.phase() != VolumePhase::Succeeded && restore.generation > volume.generation;
-        return is_unrestored.then(|| {
-            format!("volume {name} has no data because its restore did not complete: {options}")
-        });
+        if !is_unrestored {
+            return None;
+        }
+        return Some(format!(
+            "volume {name} has no data because its restore did not complete: {options}"
+        ));
     }
+
     let host = owner_hostname(view, volume);
     match view.get::<Node>(&volume.node_id) {
         None => Some(format!("volume {name} is on node {host}, which was removed: {options}")),
@@ -92,12 +102,16 @@ pub fn unavailable_reason(view: &View, volume: &Volume) -> Option<String> {
 /// Returns another node that reports the current copy or a later one, such as the owner after it rejoined with a new ID.
 /// Reports are not trusted, so the copy is used only after the owner has been removed.
 fn find_other_copy<'v>(view: &'v View, volume: &Volume) -> Option<&'v Node> {
-    view.all::<Node>().filter(|node| node.id != volume.node_id).find(|node| {
-        // Inventories are sorted by name.
-        let index = node.volumes.binary_search_by(|local| local.name.as_str().cmp(volume.name()));
-        let local = index.ok().and_then(|index| node.volumes.get(index));
-        local.is_some_and(|l| l.volume_id == volume.id && l.generation >= volume.generation)
-    })
+    view.all::<Node>().find(|node| node.id != volume.node_id && reports_recent_copy(node, volume))
+}
+
+fn reports_recent_copy(node: &Node, volume: &Volume) -> bool {
+    // Inventories are sorted by name.
+    let position = node.volumes.binary_search_by(|local| local.name.as_str().cmp(volume.name()));
+    let Ok(index) = position else { return false };
+
+    let local = &node.volumes[index];
+    local.volume_id == volume.id && local.generation >= volume.generation
 }
 
 /// Returns the hostname of the node with the current copy, even if the node was removed.

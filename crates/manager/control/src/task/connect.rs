@@ -41,8 +41,9 @@ pub async fn connect(
             ..NetworkAttachment::default()
         };
 
-        let mut connected =
-            connector.connect(&view, task, attachment).map_err(ApiError::Conflict)?;
+        let mut connected = connector
+            .connect(&view, task, attachment)
+            .map_err(|error| ApiError::Conflict(error.to_string()))?;
         if let Some(network) = connected.network {
             tx.update(network)?;
         }

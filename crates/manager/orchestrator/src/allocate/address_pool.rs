@@ -18,21 +18,22 @@ pub(crate) fn configured_pools(pass: &Pass<'_>) -> Vec<IpNet> {
 
 /// Returns the IPv4 pools and the prefix length of their subnets.
 pub(crate) fn ipv4_pools(pass: &Pass<'_>) -> (Vec<Ipv4Net>, u8) {
-    let configured = configured_pools(pass).into_iter();
-    let mut pools: Vec<Ipv4Net> = configured
-        .filter_map(|pool| match pool {
-            IpNet::V4(pool) => Some(pool),
-            IpNet::V6(_) => None,
-        })
-        .collect();
+    let mut pools = Vec::new();
+    for pool in configured_pools(pass) {
+        if let IpNet::V4(pool) = pool {
+            pools.push(pool);
+        }
+    }
     if pools.is_empty() {
         pools.extend(defaults::ADDRESS_POOL.parse::<Ipv4Net>());
     }
-    let prefix_len = pass.view.cluster().map_or(0, |c| c.subnet_size);
-    let prefix_len = u8::try_from(prefix_len)
-        .ok()
-        .filter(|s| (1..=30).contains(s))
-        .unwrap_or(DEFAULT_PREFIX_LEN);
+
+    let subnet_size = pass.view.cluster().map_or(0, |cluster| cluster.subnet_size);
+    let prefix_len = match u8::try_from(subnet_size) {
+        Ok(prefix_len @ 1..=30) => prefix_len,
+        _ => DEFAULT_PREFIX_LEN,
+    };
+
     (pools, prefix_len)
 }
 
@@ -48,8 +49,11 @@ pub(crate) fn host_addresses(pass: &Pass<'_>) -> impl Iterator<Item = Ipv4Addr> 
 
 /// Parses an IPv4 address with an optional port.
 fn parse_ipv4(text: &str) -> Option<Ipv4Addr> {
-    let bare = text.parse::<IpAddr>().ok();
-    match bare.or_else(|| text.parse::<SocketAddr>().ok().map(|a| a.ip()))? {
+    let address = match text.parse::<IpAddr>() {
+        Ok(address) => address,
+        Err(_) => text.parse::<SocketAddr>().ok()?.ip(),
+    };
+    match address {
         IpAddr::V4(addr) => Some(addr),
         IpAddr::V6(_) => None,
     }

@@ -38,13 +38,15 @@ impl UsedRanges {
     /// Returns the pool's lowest free subnet with the given prefix length, or the highest if a catch-all route covers the pool.
     pub fn find_free(&self, pool: Ipv4Net, prefix_len: u8) -> Option<Ipv4Net> {
         let prefix_len = prefix_len.max(pool.prefix_len());
-        let (index_ranges, count) =
-            (used_index_ranges(pool, prefix_len, &self.subnets), subnet_count(pool, prefix_len));
+        let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
+        let count = subnet_count(pool, prefix_len);
+
         let index = if self.catch_all_routes.iter().any(|route| route.contains(&pool)) {
             highest_free_index(&index_ranges, count)?
         } else {
             lowest_free_index(&index_ranges, count)?
         };
+
         let address = u64::from(pool.network().to_bits()) + (index << (32 - prefix_len));
         Ipv4Net::new(Ipv4Addr::from_bits(u32::try_from(address).ok()?), prefix_len).ok()
     }
@@ -52,8 +54,8 @@ impl UsedRanges {
     /// Returns the number of free subnets with the given prefix length.
     pub fn count_free(&self, pool: Ipv4Net, prefix_len: u8) -> u64 {
         let index_ranges = used_index_ranges(pool, prefix_len, &self.subnets);
-        subnet_count(pool, prefix_len)
-            - index_ranges.iter().map(|(first, last)| last - first + 1).sum::<u64>()
+        let used: u64 = index_ranges.iter().map(|(first, last)| last - first + 1).sum();
+        subnet_count(pool, prefix_len) - used
     }
 }
 
@@ -77,15 +79,16 @@ pub fn host_routes(node: &Node) -> impl Iterator<Item = Ipv4Net> {
 
 /// Lists the host routes that overlap the pools, such as `10.9.0.0/17 by node w1`.
 pub(crate) fn describe_overlapping_routes(pass: &Pass<'_>, pools: &[Ipv4Net]) -> String {
-    let is_conflict = |route: &Ipv4Net| {
-        let overlaps = |pool: &Ipv4Net| pool.contains(route) || route.contains(pool);
-        !is_catch_all(route) && pools.iter().any(overlaps)
-    };
-    let describe = |node: &Node| -> Vec<String> {
-        let routes = host_routes(node).filter(is_conflict);
-        routes.map(|route| format!("{route} by node {}", node.hostname())).collect()
-    };
-    let all: Vec<String> = pass.all_nodes().flat_map(describe).collect();
+    let mut all = Vec::new();
+    for node in pass.all_nodes() {
+        for route in host_routes(node) {
+            let overlaps = pools.iter().any(|pool| pool.contains(&route) || route.contains(pool));
+            if overlaps && !is_catch_all(&route) {
+                all.push(format!("{route} by node {}", node.hostname()));
+            }
+        }
+    }
+
     let listed = all[..all.len().min(MAX_LISTED_ROUTES)].join(", ");
     match all.len().saturating_sub(MAX_LISTED_ROUTES) {
         0 => listed,
@@ -98,19 +101,21 @@ fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u6
     let index = |address: Ipv4Addr| {
         u64::from(address.to_bits() - pool.network().to_bits()) >> (32 - prefix_len)
     };
-    let overlapping = used.iter().filter_map(|net| {
+
+    let mut overlapping: Vec<(u64, u64)> = Vec::new();
+    for net in used {
         if pool.contains(net) {
-            Some((index(net.network()), index(net.broadcast())))
-        } else {
-            net.contains(&pool).then(|| (0, index(pool.broadcast())))
+            overlapping.push((index(net.network()), index(net.broadcast())));
+        } else if net.contains(&pool) {
+            overlapping.push((0, index(pool.broadcast())));
         }
-    });
-    let mut overlapping: Vec<(u64, u64)> = overlapping.collect();
+    }
     overlapping.sort_unstable();
+
     let mut index_ranges: Vec<(u64, u64)> = Vec::new();
     for (first, last) in overlapping {
         match index_ranges.last_mut() {
-            Some(run) if first <= run.1 + 1 => run.1 = run.1.max(last),
+            Some((_, end)) if first <= *end + 1 => *end = last.max(*end),
             _ => index_ranges.push((first, last)),
         }
     }
@@ -119,16 +124,18 @@ fn used_index_ranges(pool: Ipv4Net, prefix_len: u8, used: &[Ipv4Net]) -> Vec<(u6
 
 fn lowest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
     // Adjacent ranges were merged, so the index after a range is always free.
-    let next =
-        index_ranges.first().filter(|(first, _)| *first == 0).map_or(0, |(_, last)| last + 1);
+    let next = match index_ranges.first() {
+        Some((0, last)) => last + 1,
+        _ => 0,
+    };
     (next < count).then_some(next)
 }
 
 fn highest_free_index(index_ranges: &[(u64, u64)], count: u64) -> Option<u64> {
-    let end = index_ranges
-        .last()
-        .filter(|(_, last)| last + 1 == count)
-        .map_or(count, |(first, _)| *first);
+    let end = match index_ranges.last() {
+        Some((first, last)) if last + 1 == count => *first,
+        _ => count,
+    };
     end.checked_sub(1)
 }
 

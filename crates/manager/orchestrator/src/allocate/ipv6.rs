@@ -15,11 +15,18 @@ pub(crate) const PREFIX_LEN: u8 = 64;
 /// Returns the requested subnet and gateway, defaulting to a free subnet from the pool and its first address.
 pub(crate) fn select_subnet(pass: &Pass<'_>, network: &Network) -> Option<(Ipv6Net, Ipv6Addr)> {
     let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
-    let requested = ipam.iter().find_map(|c| Some((c, c.subnet.parse::<Ipv6Net>().ok()?)));
-    let subnet = requested.map(|(_, net)| net).or_else(|| find_free(pass, &network.id))?;
-    let first = Ipv6Addr::from_bits(subnet.network().to_bits() | 1);
-    let gateway = requested.and_then(|(config, _)| config.gateway.parse().ok());
-    Some((subnet, gateway.unwrap_or(first)))
+    for config in ipam {
+        if let Ok(subnet) = config.subnet.parse::<Ipv6Net>() {
+            return Some((subnet, config.gateway.parse().unwrap_or(first_host(subnet))));
+        }
+    }
+
+    let subnet = find_free(pass, &network.id)?;
+    Some((subnet, first_host(subnet)))
+}
+
+fn first_host(subnet: Ipv6Net) -> Ipv6Addr {
+    Ipv6Addr::from_bits(subnet.network().to_bits() | 1)
 }
 
 /// Returns the configured IPv6 pool, or a unique local prefix (RFC 4193) derived from the random cluster ID.
@@ -31,6 +38,7 @@ pub(crate) fn ipv6_pool(pass: &Pass<'_>) -> Ipv6Net {
     configured.unwrap_or_else(|| ula_pool(pass.view.cluster().map_or("", |c| &c.id)))
 }
 
+/// Returns a /48 in `fd00::/8` whose 40-bit global ID is a hash of the cluster ID.
 fn ula_pool(cluster_id: &str) -> Ipv6Net {
     let global_id = u128::from(hash(cluster_id) >> 24);
     Ipv6Net::new_assert(Ipv6Addr::from_bits(0xfd << 120 | global_id << 80), 48)
@@ -42,10 +50,11 @@ fn find_free(pass: &Pass<'_>, network_id: &str) -> Option<Ipv6Net> {
     let used: BTreeSet<Ipv6Net> = pass.all_networks().filter_map(claimed_subnet).collect();
     let count = subnet_count(pool);
     let start = hash(network_id) % count;
+
     // With N subnets in use, one of any N + 1 candidates is free.
     let attempts = count.min(used.len() as u64 + 1);
-    let candidates = (0..attempts).map(|n| nth_subnet(pool, (start + n) % count));
-    candidates.into_iter().find(|net| !used.iter().any(|t| t.contains(net) || net.contains(t)))
+    let mut candidates = (0..attempts).map(|n| nth_subnet(pool, (start + n) % count));
+    candidates.find(|net| !used.iter().any(|other| other.contains(net) || net.contains(other)))
 }
 
 /// Returns the number of subnets in `pool`.

@@ -22,11 +22,13 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
     let mut pending: Vec<Network> =
         pass.all_networks().filter(|n| needs_allocation(n)).cloned().collect();
     pending.sort_by_key(|n| (!n.is_ingress(), n.id.clone()));
+
     for mut network in pending {
         if needs_vni(&network) {
             network.vni = find_free_vni(pass, &network.id).unwrap_or(0);
         }
         assign_subnets(pass, &mut network);
+
         if network.spec.as_ref().is_some_and(|s| s.ipv6)
             && network.subnet6.is_empty()
             && let Some((subnet, gateway)) = ipv6::select_subnet(pass, &network)
@@ -34,6 +36,7 @@ pub(crate) fn allocate_networks(pass: &mut Pass<'_>) {
             network.subnet6 = subnet.to_string();
             network.gateway6 = gateway.to_string();
         }
+
         pass.networks.insert(network.id.clone(), network);
     }
 }
@@ -45,6 +48,7 @@ pub(crate) fn release_networks(pass: &mut Pass<'_>) {
     if removed.peek().is_none() {
         return;
     }
+
     let pools = IpPools::new(pass);
     pass.released_networks =
         removed.map(|n| n.id.clone()).filter(|id| pools.is_unused(id)).collect();
@@ -58,6 +62,7 @@ fn needs_allocation(network: &Network) -> bool {
     if network.is_configured_per_node() {
         return false;
     }
+
     let requested = network.configured_subnets();
     let needs_ipv6 = network.spec.as_ref().is_some_and(|s| s.ipv6) && network.subnet6.is_empty();
     needs_vni(network)
@@ -71,12 +76,17 @@ fn assign_subnets(pass: &Pass<'_>, network: &mut Network) {
     if !network.subnet.is_empty() && requested.is_empty() {
         return;
     }
+
     let mut subnets = requested.into_iter();
-    let auto_subnet =
-        || host_routes_reported(pass).then(|| find_free_subnet(pass, network.name())).flatten();
-    let Some(first) = subnets.next().or_else(auto_subnet) else { return };
+    let first = match subnets.next() {
+        Some(requested) => Some(requested),
+        None if host_routes_reported(pass) => find_free_subnet(pass, network.name()),
+        None => None,
+    };
+    let Some(first) = first else { return };
     network.subnet = first.to_string();
     network.extra_subnets = subnets.map(|net| net.to_string()).collect();
+
     if network.gateway.is_empty() {
         let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
         let requested = ipam.iter().find_map(|config| config.gateway.parse::<Ipv4Addr>().ok());

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_api::{Driver, Network, NodeAttachment, Task};
 
+use super::AllocationError;
 use super::pool::IpPools;
 use crate::pass::Pass;
 use crate::slot::ingress_network;
@@ -12,28 +13,33 @@ use crate::slot::ingress_network;
 /// node; dependent tasks report their own errors.
 pub(crate) fn attach_node(pass: &mut Pass<'_>, pools: &mut Option<IpPools>, node_id: &str) {
     let Some(node) = pass.node(node_id) else { return };
-    let mut needed: BTreeSet<String> = pass
-        .tasks_of_node(node_id)
-        .filter(|t| !t.is_terminal())
-        .flat_map(|t| t.networks.iter().map(|a| a.network_id.clone()))
-        .chain(node.container_attachments.iter().map(|container| container.network_id.clone()))
-        .filter(|id| {
-            pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
-        })
-        .collect();
+
+    let mut needed: BTreeSet<String> = BTreeSet::new();
+    for task in pass.tasks_of_node(node_id).filter(|task| !task.is_terminal()) {
+        needed.extend(task.networks.iter().map(|attachment| attachment.network_id.clone()));
+    }
+    needed.extend(node.container_attachments.iter().map(|container| container.network_id.clone()));
+    needed.retain(|id| {
+        pass.network(id).is_some() || pass.view.get_including_deleted::<Network>(id).is_some()
+    });
+
     // The first node is created before the ingress network has a subnet.
     needed.extend(ingress_network(pass).filter(|n| !n.subnet.is_empty()).map(|n| n.id.clone()));
+
     let attached: BTreeSet<String> =
         node.attachments.iter().map(|a| a.network_id.clone()).collect();
     if needed == attached {
         return;
     }
+
     let mut node = node.clone();
     node.attachments.retain(|a| needed.contains(&a.network_id));
     pass.put_node(node);
+
     for network_id in needed.difference(&attached) {
         let pools = pools.get_or_insert_with(|| IpPools::new(pass));
-        if let Err(reason) = add_node_attachment(pass, pools, node_id, network_id) {
+        if let Err(error) = add_node_attachment(pass, pools, node_id, network_id) {
+            let reason = error.to_string();
             tracing::warn!(node_id, network_id, reason, "failed to allocate node address");
         }
     }
@@ -62,12 +68,13 @@ pub(crate) fn add_node_attachment(
     pools: &mut IpPools,
     node_id: &str,
     network_id: &str,
-) -> Result<(), String> {
+) -> Result<(), AllocationError> {
     let Some(mut node) = pass.node(node_id).cloned() else { return Ok(()) };
     let address = match pass.network(network_id).map(|network| network.driver()) {
         Some(Driver::Bridge | Driver::Macvlan | Driver::Ipvlan) => String::new(),
         _ => pools.allocate(pass, network_id)?,
     };
+
     node.attachments.push(NodeAttachment { network_id: network_id.to_owned(), address });
     pass.put_node(node);
     Ok(())

@@ -7,10 +7,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ipnet::Ipv4Net;
+use swarm_api::object::Stored;
 use swarm_api::{IpamConfig, Network, Node, Service, Task, subnet};
 
+use super::AllocationError;
 use super::address_pool::host_addresses;
-use super::subnet::{can_expand, expand_network, no_subnet_message};
+use super::subnet::{can_expand, expand_network, no_subnet_error};
 use crate::pass::Pass;
 use crate::pass::addresses::{AddressIndex, AddressRefs, adjust_count};
 
@@ -63,7 +65,7 @@ impl IpPools {
         &mut self,
         pass: &mut Pass<'_>,
         network_id: &str,
-    ) -> Result<String, String> {
+    ) -> Result<String, AllocationError> {
         self.allocate_with(pass, network_id, IpPool::next_from_bottom)
     }
 
@@ -72,7 +74,7 @@ impl IpPools {
         &mut self,
         pass: &mut Pass<'_>,
         network_id: &str,
-    ) -> Result<String, String> {
+    ) -> Result<String, AllocationError> {
         self.allocate_with(pass, network_id, IpPool::next_from_top)
     }
 
@@ -82,23 +84,25 @@ impl IpPools {
         pass: &Pass<'_>,
         network_id: &str,
         address: &str,
-    ) -> Result<(), String> {
-        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
-        let Some(pool) = self.get(pass, network_id) else {
-            return Err(no_subnet_message(pass, &name()));
-        };
-        let in_subnet = |requested: &Ipv4Addr| {
-            let is_host =
-                |net: &Ipv4Net| *requested != net.network() && *requested != net.broadcast();
-            pool.subnets.iter().any(|subnet| subnet.contains(requested) && is_host(subnet))
-        };
-        let Some(requested) = address.parse::<Ipv4Addr>().ok().filter(in_subnet).map(u32::from)
-        else {
-            return Err(format!("address {address} is not in any subnet of network {}", name()));
+    ) -> Result<(), AllocationError> {
+        let pool = self.require(pass, network_id)?;
+
+        let requested = match address.parse::<Ipv4Addr>() {
+            Ok(requested) if pool.contains_host(requested) => requested.to_bits(),
+            _ => {
+                return Err(AllocationError::OutsideSubnets {
+                    address: address.to_owned(),
+                    network: network_name(pass, network_id),
+                });
+            }
         };
         if pool.is_used(requested) {
-            return Err(format!("address {address} of network {} is already in use", name()));
+            return Err(AllocationError::AddressInUse {
+                address: address.to_owned(),
+                network: network_name(pass, network_id),
+            });
         }
+
         adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, requested, 1);
         Ok(())
     }
@@ -109,11 +113,8 @@ impl IpPools {
         pass: &Pass<'_>,
         network_id: &str,
         address: IpAddr,
-    ) -> Result<usize, String> {
-        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
-        let Some(pool) = self.get(pass, network_id) else {
-            return Err(no_subnet_message(pass, &name()));
-        };
+    ) -> Result<usize, AllocationError> {
+        let pool = self.require(pass, network_id)?;
         let (count, is_excluded) = match address {
             IpAddr::V4(ip) => {
                 (pool.usage.in_use.get(&ip.to_bits()), pool.reserved.contains(&ip.to_bits()))
@@ -164,25 +165,34 @@ impl IpPools {
         pool.as_mut()
     }
 
+    /// Like [`Self::get`], but fails with the reason that the network has no subnet.
+    fn require(
+        &mut self,
+        pass: &Pass<'_>,
+        network_id: &str,
+    ) -> Result<&mut IpPool, AllocationError> {
+        self.get(pass, network_id)
+            .ok_or_else(|| no_subnet_error(pass, network_name(pass, network_id)))
+    }
+
     /// Allocates the address returned by `select_address`, expanding an exhausted network if possible.
     fn allocate_with(
         &mut self,
         pass: &mut Pass<'_>,
         network_id: &str,
         select_address: fn(&mut IpPool) -> Option<u32>,
-    ) -> Result<String, String> {
-        let name = || pass.network(network_id).map_or(network_id, |n| network_name(n)).to_owned();
-        let Some(pool) = self.get(pass, network_id) else {
-            return Err(no_subnet_message(pass, &name()));
-        };
-        let address = match select_address(pool) {
-            Some(address) => Some(address),
-            None => expand_network(pass, network_id).and_then(|subnet| {
-                pool.add_subnet(subnet);
-                select_address(pool)
-            }),
-        };
-        let address = address.ok_or_else(|| pool.exhausted_message())?;
+    ) -> Result<String, AllocationError> {
+        let pool = self.require(pass, network_id)?;
+
+        let mut address = select_address(pool);
+        if address.is_none()
+            && let Some(subnet) = expand_network(pass, network_id)
+        {
+            pool.add_subnet(subnet);
+            address = select_address(pool);
+        }
+        let address = address.ok_or_else(|| pool.exhausted_error())?;
+
         adjust_count(&mut Arc::make_mut(&mut pool.usage).in_use, address, 1);
         Ok(Ipv4Addr::from(address).to_string())
     }
@@ -194,10 +204,11 @@ impl IpPool {
         if subnets.is_empty() {
             return None;
         }
+
         let ipam = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
         let ranges: Vec<_> = subnets.iter().map(|subnet| allocatable_range(subnet, ipam)).collect();
         Some(IpPool {
-            network_name: network_name(network).to_owned(),
+            network_name: network.name().to_owned(),
             auto_expands: can_expand(network),
             subnets,
             ranges,
@@ -214,6 +225,15 @@ impl IpPool {
         self.ranges.push(allocatable_range(&subnet, &[]));
         // Restart the downward scan from the new upper bound.
         self.scanned_from_top = 0;
+    }
+
+    /// Returns whether the address is in a subnet, other than as its network or broadcast address.
+    fn contains_host(&self, address: Ipv4Addr) -> bool {
+        self.subnets.iter().any(|subnet| {
+            subnet.contains(&address)
+                && address != subnet.network()
+                && address != subnet.broadcast()
+        })
     }
 
     fn is_used(&self, address: u32) -> bool {
@@ -238,8 +258,10 @@ impl IpPool {
     /// Returns the number of free addresses.
     pub(crate) fn free_count(&self) -> u64 {
         let live = self.usage.in_use.keys().filter(|address| !self.reserved.contains(address));
-        let inside = |address: &&u32| self.ranges.iter().any(|range| range.contains(address));
-        self.size().saturating_sub(self.reserved.iter().chain(live).filter(inside).count() as u64)
+        let taken = self.reserved.iter().chain(live);
+        let taken_in_range =
+            taken.filter(|address| self.ranges.iter().any(|range| range.contains(address)));
+        self.size().saturating_sub(taken_in_range.count() as u64)
     }
 
     /// Returns the lowest fresh address or, if none is left, the lowest recently released one.
@@ -250,6 +272,7 @@ impl IpPool {
                 return Some(address);
             }
         }
+
         self.ranges.iter().cloned().flatten().find(|a| !self.is_used(*a))
     }
 
@@ -263,6 +286,7 @@ impl IpPool {
                 return Some(address);
             }
         }
+
         self.ranges.iter().rev().flat_map(|r| r.clone().rev()).find(|a| !self.is_used(*a))
     }
 
@@ -277,18 +301,15 @@ impl IpPool {
         None
     }
 
-    fn exhausted_message(&self) -> String {
-        let subnets: Vec<String> = self.subnets.iter().map(ToString::to_string).collect();
-        let (name, size) = (&self.network_name, self.size());
-        let detail =
-            if self.auto_expands { ", and no free subnet is available for expansion" } else { "" };
-        format!(
-            "no free address in network {name} ({}, {} of {size} in use){detail}: expand it \
-             with 'swarmctl network update --add-subnet CIDR {name}', or remove services or \
-             tasks from it",
-            subnets.join(", "),
-            size - self.free_count()
-        )
+    fn exhausted_error(&self) -> AllocationError {
+        let size = self.size();
+        AllocationError::NoFreeAddress {
+            network: self.network_name.clone(),
+            subnets: self.subnets.clone(),
+            used: size - self.free_count(),
+            size,
+            auto_expands: self.auto_expands,
+        }
     }
 }
 
@@ -296,6 +317,7 @@ impl IpPool {
 fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u32> {
     let requested = ipam.iter().find(|c| c.subnet.parse() == Ok(*subnet));
     let bounds = requested.and_then(|c| c.ip_range.parse::<Ipv4Net>().ok()).unwrap_or(*subnet);
+
     let first = u32::from(subnet.network()).saturating_add(1).max(bounds.network().into());
     let last = u32::from(subnet.broadcast()).saturating_sub(1).min(bounds.broadcast().into());
     first..=last
@@ -305,20 +327,26 @@ fn allocatable_range(subnet: &Ipv4Net, ipam: &[IpamConfig]) -> RangeInclusive<u3
 fn reserved_addresses(network: &Network, ipam: &[IpamConfig]) -> HashSet<u32> {
     let gateways = [&network.gateway, &network.gateway6];
     let reserved = ipam.iter().flat_map(|config| config.reserved.values());
-    let all = gateways.into_iter().chain(reserved).filter_map(|text| text.parse::<IpAddr>().ok());
-    all.filter_map(|address| match address {
-        IpAddr::V4(address) => Some(address.to_bits()),
-        IpAddr::V6(address) => {
-            Some(subnet::embedded_ipv4(network.ipv6_subnet()?, address)?.to_bits())
-        }
-    })
-    .collect()
+
+    let mut addresses = HashSet::new();
+    for text in gateways.into_iter().chain(reserved) {
+        let ipv4 = match text.parse::<IpAddr>() {
+            Ok(IpAddr::V4(address)) => Some(address),
+            Ok(IpAddr::V6(address)) => {
+                network.ipv6_subnet().and_then(|net| subnet::embedded_ipv4(net, address))
+            }
+            Err(_) => None,
+        };
+        addresses.extend(ipv4.map(Ipv4Addr::to_bits));
+    }
+    addresses
 }
 
 fn range_len(range: &RangeInclusive<u32>) -> u64 {
     (u64::from(*range.end()) + 1).saturating_sub(u64::from(*range.start()))
 }
 
-fn network_name(network: &Network) -> &str {
-    swarm_api::object::Stored::name(network)
+/// Returns the network's name for an error, or its ID if it no longer exists.
+pub(crate) fn network_name(pass: &Pass<'_>, network_id: &str) -> String {
+    pass.network(network_id).map_or(network_id, Stored::name).to_owned()
 }

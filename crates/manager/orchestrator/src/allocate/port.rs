@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_api::port::{conflicts_on_host, is_allocated_for};
 use swarm_api::{PortConfig, Protocol, Service};
 
+use super::AllocationError;
 use crate::pass::Pass;
 
 /// Range for dynamically assigned ports.
-const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30000..=32767;
+pub(super) const DYNAMIC_PORTS: std::ops::RangeInclusive<u32> = 30000..=32767;
+
+/// Protocol and published port number.
+type PortKey = (i32, u32);
 
 /// Returns the service's ports with a published number for each ingress port. A dynamically assigned number is kept
 /// while its port is unchanged.
@@ -19,45 +23,46 @@ pub(crate) fn allocate_ports(
     pass: &Pass<'_>,
     service: &Service,
     requested: &[PortConfig],
-) -> Result<Vec<PortConfig>, String> {
-    let allocated = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
+) -> Result<Vec<PortConfig>, AllocationError> {
     let mut ports = requested.to_vec();
     if !ports.iter().any(|p| p.is_ingress()) {
         return Ok(ports);
     }
-    let fixed = ports.iter().filter(|p| p.is_ingress() && p.published != 0);
-    let fixed: BTreeMap<_, Vec<&PortConfig>> = fixed.fold(BTreeMap::new(), |mut fixed, port| {
+
+    let mut fixed: BTreeMap<PortKey, Vec<&PortConfig>> = BTreeMap::new();
+    for port in ports.iter().filter(|port| port.is_ingress() && port.published != 0) {
         fixed.entry(port_key(port)).or_default().push(port);
-        fixed
-    });
+    }
     for owner in other_services(pass, service) {
         if let Some(port) = find_conflict(owner, &fixed) {
-            return Err(conflict_message(port, owner));
+            return Err(AllocationError::PortInUse {
+                port: port.published,
+                service: owner.spec_name().to_owned(),
+            });
         }
     }
+
     let mut used = used_ports(pass, service);
-    used.extend(ports.iter().filter(|p| p.published != 0).map(port_key));
-    let is_dynamic = |p: &&mut PortConfig| p.is_ingress() && p.published == 0;
-    for port in ports.iter_mut().filter(is_dynamic) {
-        let existing =
-            allocated.iter().find(|h| is_allocated_for(h, port) && !used.contains(&port_key(h)));
-        let number =
-            existing.map(|h| h.published).or_else(|| find_free_port(pass, port.protocol(), &used));
-        port.published = number.ok_or_else(|| {
-            format!(
-                "no free port in the range {} to {}: specify a published port",
-                DYNAMIC_PORTS.start(),
-                DYNAMIC_PORTS.end()
-            )
-        })?;
+    used.extend(ports.iter().filter(|port| port.published != 0).map(port_key));
+    for port in ports.iter_mut().filter(|port| port.is_ingress() && port.published == 0) {
+        let previous = allocated_ports(service)
+            .iter()
+            .find(|held| is_allocated_for(held, port) && !used.contains(&port_key(held)));
+        port.published = match previous {
+            Some(previous) => previous.published,
+            None => {
+                find_free_port(pass, port.protocol(), &used).ok_or(AllocationError::NoFreePort)?
+            }
+        };
         used.insert(port_key(port));
     }
+
     Ok(ports)
 }
 
 /// Returns the first dynamic port that is used neither by a service nor by a host process on any node. Publishing a host
 /// process's port would intercept its traffic.
-fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32)>) -> Option<u32> {
+fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<PortKey>) -> Option<u32> {
     let host_ports: BTreeSet<&u32> =
         pass.all_nodes().flat_map(|node| node.host_process_ports(protocol)).collect();
     DYNAMIC_PORTS
@@ -65,13 +70,11 @@ fn find_free_port(pass: &Pass<'_>, protocol: Protocol, used: &BTreeSet<(i32, u32
         .find(|n| !used.contains(&(protocol.into(), *n)) && !host_ports.contains(n))
 }
 
-fn conflict_message(port: &PortConfig, owner: &Service) -> String {
-    let (number, name) = (port.published, owner.spec_name());
-    format!("port {number} is already published by service {name}: use a different port")
+fn allocated_ports(service: &Service) -> &[PortConfig] {
+    service.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
 }
 
-/// Returns the protocol and the published port number.
-fn port_key(port: &PortConfig) -> (i32, u32) {
+fn port_key(port: &PortConfig) -> PortKey {
     (port.protocol, port.published)
 }
 
@@ -83,35 +86,30 @@ fn other_services<'a>(pass: &'a Pass<'_>, service: &Service) -> impl Iterator<It
 /// conflict, so two services can swap ports.
 fn find_conflict<'p>(
     service: &Service,
-    requested: &BTreeMap<(i32, u32), Vec<&'p PortConfig>>,
+    requested: &BTreeMap<PortKey, Vec<&'p PortConfig>>,
 ) -> Option<&'p PortConfig> {
-    let is_still_requested = |allocated: &PortConfig| {
-        service.ports().iter().any(|a| {
-            conflicts_on_host(a, allocated) || (a.published == 0 && is_allocated_for(allocated, a))
-        })
-    };
-    let allocated = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
-    let allocated = allocated.iter().filter(|allocated| allocated.is_ingress());
-    allocated
-        .flat_map(|allocated| {
-            requested
-                .get(&port_key(allocated))
-                .into_iter()
-                .flatten()
-                .map(move |port| (allocated, port))
-        })
-        .find(|(allocated, port)| {
-            conflicts_on_host(allocated, port) && is_still_requested(allocated)
-        })
-        .map(|(_, port)| *port)
+    for held in allocated_ports(service).iter().filter(|held| held.is_ingress()) {
+        let Some(candidates) = requested.get(&port_key(held)) else { continue };
+        if let Some(port) = candidates.iter().find(|port| conflicts_on_host(held, port))
+            && still_requests(service, held)
+        {
+            return Some(port);
+        }
+    }
+    None
+}
+
+/// Returns whether the service's spec asks for the port that it holds, by number or dynamically.
+fn still_requests(service: &Service, held: &PortConfig) -> bool {
+    service.ports().iter().any(|port| {
+        conflicts_on_host(port, held) || (port.published == 0 && is_allocated_for(held, port))
+    })
 }
 
 /// Returns the ports allocated to or requested by other services. A port in a spec is reserved even before it is allocated.
-fn used_ports(pass: &Pass<'_>, service: &Service) -> BTreeSet<(i32, u32)> {
+fn used_ports(pass: &Pass<'_>, service: &Service) -> BTreeSet<PortKey> {
     other_services(pass, service)
-        .flat_map(|other| {
-            other.ports().iter().chain(other.endpoint.iter().flat_map(|endpoint| &endpoint.ports))
-        })
+        .flat_map(|other| other.ports().iter().chain(allocated_ports(other)))
         .filter(|p| p.is_ingress() && p.published != 0)
         .map(port_key)
         .collect()

@@ -2,6 +2,7 @@
 
 use swarm_api::{Endpoint, EndpointMode, Service, VirtualIp, name};
 
+use super::AllocationError;
 use super::pool::IpPools;
 use super::port::allocate_ports;
 use crate::pass::Pass;
@@ -13,10 +14,11 @@ pub(crate) fn allocate_service(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
     service_id: &str,
-) -> Result<(), String> {
+) -> Result<(), AllocationError> {
     let Some(mut service) = pass.service(service_id).cloned() else { return Ok(()) };
     let spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let ports = allocate_ports(pass, &service, service.ports());
+
     let mut network_ids = match spec.mode() {
         EndpointMode::Vip => service_networks(pass, &service)?,
         EndpointMode::Dnsrr => Vec::new(),
@@ -27,6 +29,7 @@ pub(crate) fn allocate_service(
     });
     // Without a virtual IP, the service's name resolves to its static address.
     network_ids.retain(|id| service.task_spec().and_then(|t| t.static_attachment(id)).is_none());
+
     let mut endpoint = service.endpoint.take().unwrap_or_default();
     endpoint.virtual_ips.retain(|vip| network_ids.contains(&vip.network_id));
     let mut vip_error = None;
@@ -37,37 +40,43 @@ pub(crate) fn allocate_service(
         let pools = pools.get_or_insert_with(|| IpPools::new(pass));
         match pools.allocate_vip(pass, &network_id) {
             Ok(address) => endpoint.virtual_ips.push(VirtualIp { network_id, address }),
-            Err(reason) => vip_error = Some(reason),
+            Err(error) => vip_error = Some(error),
         }
     }
-    let error = ports.as_ref().err().cloned().or(vip_error);
-    let ports = ports.unwrap_or(endpoint.ports);
-    service.endpoint = Some(Endpoint { spec: Some(spec), ports, ..endpoint });
+
+    let result = match ports {
+        Ok(ports) => {
+            endpoint.ports = ports;
+            vip_error.map_or(Ok(()), Err)
+        }
+        Err(error) => Err(error),
+    };
+    service.endpoint = Some(Endpoint { spec: Some(spec), ..endpoint });
     pass.put_service(service);
-    error.map_or(Ok(()), Err)
+    result
 }
 
 /// Returns the service's cluster networks, including the ingress network if it publishes ingress ports. Fails if a
 /// network does not exist.
-pub(crate) fn service_networks(pass: &Pass<'_>, service: &Service) -> Result<Vec<String>, String> {
+pub(crate) fn service_networks(
+    pass: &Pass<'_>,
+    service: &Service,
+) -> Result<Vec<String>, AllocationError> {
     let mut networks = Vec::new();
     let configs = service.networks();
     for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
         let Some(network) = pass.network(&config.target) else {
-            return Err(format!("network {} no longer exists", config.target));
+            return Err(AllocationError::NetworkRemoved { network: config.target.clone() });
         };
         if !networks.contains(&network.id) {
             networks.push(network.id.clone());
         }
     }
+
     if service.has_ingress_ports() {
-        let Some(network) = ingress_network(pass) else {
-            return Err(
-                "the service publishes ingress ports, but the ingress network no longer exists"
-                    .into(),
-            );
-        };
+        let network = ingress_network(pass).ok_or(AllocationError::IngressRemoved)?;
         networks.push(network.id.clone());
     }
+
     Ok(networks)
 }

@@ -2,21 +2,21 @@
 
 use std::net::IpAddr;
 
-use swarm_api::object::Stored;
 use swarm_api::{NetworkAttachmentConfig, Service, Task, TaskState};
 
-use super::pool::IpPools;
+use super::AllocationError;
+use super::pool::{IpPools, network_name};
 use crate::pass::Pass;
 use crate::slot::Slot;
 use crate::slot::node_condition::may_be_running;
 
-/// Fails with a pending message if one of the task's static addresses cannot be assigned to it yet.
+/// Fails if one of the task's static addresses cannot be assigned to it yet.
 pub(super) fn check_available(
     pass: &Pass<'_>,
     pools: &mut IpPools,
     service: &Service,
     task: &Task,
-) -> Result<(), String> {
+) -> Result<(), AllocationError> {
     for config in task.spec.iter().flat_map(|spec| &spec.networks) {
         for address in config.static_addresses() {
             let network_id = config.target.as_str();
@@ -24,21 +24,29 @@ pub(super) fn check_available(
             let own_tasks = pass.tasks_of_service(&service.id);
             let holders: Vec<&Task> =
                 own_tasks.filter(|other| holds_address(other, network_id, address)).collect();
-            // A replacement does not use the address until the orchestrator starts it, after its predecessor has stopped.
-            let waits_for = |other: &Task| {
-                task.desired_state() == TaskState::Ready
-                    && Slot::for_task(other) == Slot::for_task(task)
-            };
+
+            // The service's reservation and its own tasks are expected. Any further user belongs
+            // to another service, a node or a container.
             let own_users = holders.len() + usize::from(is_reserved);
-            if pools.count_users(pass, network_id, address)? > own_users
-                || holders.iter().any(|other| may_be_running(pass, other) && !waits_for(other))
+            let has_foreign_user = pools.count_users(pass, network_id, address)? > own_users;
+
+            if has_foreign_user
+                || holders.iter().any(|holder| may_run_concurrently(pass, task, holder))
             {
-                let name = pass.network(network_id).map_or(network_id, Stored::name);
-                return Err(format!("waiting for address {address} of network {name} to be free"));
+                let network = network_name(pass, network_id);
+                return Err(AllocationError::StaticAddressHeld { address, network });
             }
         }
     }
     Ok(())
+}
+
+/// Returns whether `holder` could still be running when `task` starts. A replacement does not
+/// start until the previous task of its slot has stopped, so those two can share an address.
+fn may_run_concurrently(pass: &Pass<'_>, task: &Task, holder: &Task) -> bool {
+    let waits_for_holder =
+        task.desired_state() == TaskState::Ready && Slot::for_task(holder) == Slot::for_task(task);
+    may_be_running(pass, holder) && !waits_for_holder
 }
 
 /// Returns whether the task has a static address that the service no longer has.

@@ -4,6 +4,7 @@ use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
 use swarm_api::{Network, Node};
 
+use super::AllocationError;
 use super::address_pool::ipv4_pools;
 use super::free_subnet::{UsedRanges, describe_overlapping_routes};
 use crate::pass::Pass;
@@ -17,8 +18,11 @@ const MAX_INGRESS_ADDRESSES: u64 = (1 << 16) - 2;
 /// host routes.
 pub(crate) fn host_routes_reported(pass: &Pass<'_>) -> bool {
     let mut nodes = pass.all_nodes().peekable();
-    let has_description = |n: &Node| n.description.as_ref().is_some_and(|d| d.platform.is_some());
-    nodes.peek().is_none() || nodes.any(|node| node.is_ready() || has_description(node))
+    nodes.peek().is_none() || nodes.any(|node| node.is_ready() || has_described_itself(node))
+}
+
+fn has_described_itself(node: &Node) -> bool {
+    node.description.as_ref().is_some_and(|description| description.platform.is_some())
 }
 
 /// Returns a free subnet from the cluster's IPv4 pools. `name` is the network name used in warnings.
@@ -36,19 +40,21 @@ fn select_subnet(
     name: &str,
     find: impl Fn(&UsedRanges) -> Option<Ipv4Net>,
 ) -> Option<Ipv4Net> {
-    find(&UsedRanges::new(pass)).or_else(|| {
-        let (pools, _) = ipv4_pools(pass);
-        let subnet = find(&UsedRanges::ignoring_routes(pass, &pools))?;
-        let routes = describe_overlapping_routes(pass, &pools);
-        tracing::warn!(
-            network = name,
-            %subnet,
-            routes,
-            "all free subnets overlap host routes; containers will be unable to reach the \
-             overlapped destinations"
-        );
-        Some(subnet)
-    })
+    if let Some(subnet) = find(&UsedRanges::new(pass)) {
+        return Some(subnet);
+    }
+
+    let (pools, _) = ipv4_pools(pass);
+    let subnet = find(&UsedRanges::ignoring_routes(pass, &pools))?;
+    let routes = describe_overlapping_routes(pass, &pools);
+    tracing::warn!(
+        network = name,
+        %subnet,
+        routes,
+        "all free subnets overlap host routes; containers will be unable to reach the \
+         overlapped destinations"
+    );
+    Some(subnet)
 }
 
 /// Returns whether the network can be expanded automatically. LAN networks and networks with explicit subnets cannot.
@@ -60,20 +66,29 @@ pub(crate) fn can_expand(network: &Network) -> bool {
 /// subnets small. Existing subnets and addresses are unchanged.
 pub(crate) fn expand_network(pass: &mut Pass<'_>, network_id: &str) -> Option<Ipv4Net> {
     let mut network = pass.network(network_id).filter(|network| can_expand(network))?.clone();
+
     let current_size: u64 = network.subnets().iter().map(address_count).sum();
     let doubling_prefix_len =
         32_u32.saturating_sub(current_size.max(1).next_power_of_two().trailing_zeros());
     let min_prefix_len = u8::try_from(doubling_prefix_len)
         .unwrap_or(MIN_EXPANSION_PREFIX_LEN)
         .max(MIN_EXPANSION_PREFIX_LEN);
-    let (pools, prefix_len) = ipv4_pools(pass);
-    let fits = |net: &Ipv4Net| {
-        !network.is_ingress() || current_size + address_count(net) <= MAX_INGRESS_ADDRESSES
-    };
+    let (pools, default_prefix_len) = ipv4_pools(pass);
+    let max_prefix_len = default_prefix_len.max(min_prefix_len);
+
+    // Try the largest subnet first.
     let subnet = select_subnet(pass, network.name(), |used| {
-        let free = |len| pools.iter().filter_map(move |pool| used.find_free(*pool, len));
-        (min_prefix_len..=prefix_len.max(min_prefix_len)).find_map(|len| free(len).find(fits))
+        for prefix_len in min_prefix_len..=max_prefix_len {
+            for subnet in pools.iter().filter_map(|pool| used.find_free(*pool, prefix_len)) {
+                let new_size = current_size + address_count(&subnet);
+                if !network.is_ingress() || new_size <= MAX_INGRESS_ADDRESSES {
+                    return Some(subnet);
+                }
+            }
+        }
+        None
     })?;
+
     network.extra_subnets.push(subnet.to_string());
     pass.networks.insert(network.id.clone(), network);
     Some(subnet)
@@ -83,16 +98,12 @@ fn address_count(subnet: &Ipv4Net) -> u64 {
     1 << (32 - subnet.prefix_len())
 }
 
-/// Returns the error message for a network without a subnet.
-pub(crate) fn no_subnet_message(pass: &Pass<'_>, name: &str) -> String {
+/// Returns the reason that the network with this name has no subnet.
+pub(crate) fn no_subnet_error(pass: &Pass<'_>, network: String) -> AllocationError {
     if !host_routes_reported(pass) {
-        return format!("network {name} has no subnet yet: waiting for a node to register");
+        return AllocationError::AwaitingHostRoutes { network };
     }
+
     let (pools, prefix_len) = ipv4_pools(pass);
-    let pools: Vec<String> = pools.iter().map(ToString::to_string).collect();
-    format!(
-        "no free subnet for network {name} (pool {}, /{prefix_len} each): remove unused \
-         networks or create it with --subnet",
-        pools.join(", ")
-    )
+    AllocationError::NoFreeSubnet { network, pools, prefix_len }
 }

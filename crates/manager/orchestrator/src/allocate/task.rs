@@ -4,7 +4,7 @@ use swarm_api::{NetworkAttachment, Service, Task, name};
 
 use super::node::{add_node_attachment, node_address};
 use super::pool::IpPools;
-use super::static_address;
+use super::{AllocationError, static_address};
 use crate::pass::Pass;
 use crate::slot::ingress_network;
 
@@ -16,39 +16,46 @@ pub(crate) fn attach_task(
     service: &Service,
     task: &Task,
     node_id: &str,
-) -> Result<Vec<NetworkAttachment>, String> {
+) -> Result<Vec<NetworkAttachment>, AllocationError> {
     let mut attachments = task_attachments(pass, service, task)?;
     static_address::check_available(pass, pools, service, task)?;
-    let mut error = None;
-    for attachment in &mut attachments {
-        let network_id = attachment.network_id.as_str();
-        let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(network_id));
-        let allocated = match config.and_then(|config| config.static_ipv4()) {
-            Some(address) => ensure_node_attached(pass, pools, node_id, network_id).map(|()| {
-                pools.add_user(network_id, address.into());
-                address.to_string()
-            }),
-            None => allocate_address(pass, pools, node_id, network_id),
-        };
-        match allocated {
-            Ok(address) => attachment.address = address,
-            Err(reason) => {
-                error = Some(reason);
-                break;
+
+    for index in 0..attachments.len() {
+        match task_address(pass, pools, task, node_id, &attachments[index].network_id) {
+            Ok(address) => attachments[index].address = address,
+            Err(error) => {
+                for allocated in &attachments[..index] {
+                    pools.release(&allocated.network_id, &allocated.address);
+                }
+                return Err(error);
             }
         }
     }
-    let Some(reason) = error else {
-        for config in task.spec.iter().flat_map(|spec| &spec.networks) {
-            config
-                .static_ipv6()
-                .into_iter()
-                .for_each(|ip| pools.add_user(&config.target, ip.into()));
+
+    for config in task.spec.iter().flat_map(|spec| &spec.networks) {
+        if let Some(address) = config.static_ipv6() {
+            pools.add_user(&config.target, address.into());
         }
-        return Ok(attachments);
+    }
+    Ok(attachments)
+}
+
+/// Takes the task's static IPv4 address in the network, or allocates one if it has none.
+fn task_address(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    task: &Task,
+    node_id: &str,
+    network_id: &str,
+) -> Result<String, AllocationError> {
+    let config = task.spec.as_deref().and_then(|spec| spec.static_attachment(network_id));
+    let Some(address) = config.and_then(|config| config.static_ipv4()) else {
+        return allocate_address(pass, pools, node_id, network_id);
     };
-    attachments.iter().for_each(|a| pools.release(&a.network_id, &a.address));
-    Err(reason)
+
+    ensure_node_attached(pass, pools, node_id, network_id)?;
+    pools.add_user(network_id, address.into());
+    Ok(address.to_string())
 }
 
 /// Allocates an address in a network, attaching the node first if necessary.
@@ -57,8 +64,9 @@ pub(crate) fn allocate_address(
     pools: &mut IpPools,
     node_id: &str,
     network_id: &str,
-) -> Result<String, String> {
+) -> Result<String, AllocationError> {
     ensure_node_attached(pass, pools, node_id, network_id)?;
+
     // The node allocates the address and reports it with the task's status.
     if pass.network(network_id).is_some_and(|network| network.is_configured_per_node()) {
         return Ok(String::new());
@@ -71,12 +79,13 @@ pub(crate) fn claim_address(
     pass: &mut Pass<'_>,
     pools: &mut IpPools,
     node_id: &str,
-    (network_id, address): (&str, &str),
-) -> Result<String, String> {
+    network_id: &str,
+    address: &str,
+) -> Result<String, AllocationError> {
     pools.claim(pass, network_id, address)?;
-    if let Err(reason) = ensure_node_attached(pass, pools, node_id, network_id) {
+    if let Err(error) = ensure_node_attached(pass, pools, node_id, network_id) {
         pools.release(network_id, address);
-        return Err(reason);
+        return Err(error);
     }
     Ok(address.to_owned())
 }
@@ -86,7 +95,7 @@ fn ensure_node_attached(
     pools: &mut IpPools,
     node_id: &str,
     network_id: &str,
-) -> Result<(), String> {
+) -> Result<(), AllocationError> {
     if node_address(pass, node_id, network_id).is_some() {
         return Ok(());
     }
@@ -98,16 +107,17 @@ fn task_attachments(
     pass: &Pass<'_>,
     service: &Service,
     task: &Task,
-) -> Result<Vec<NetworkAttachment>, String> {
+) -> Result<Vec<NetworkAttachment>, AllocationError> {
     let mut attachments: Vec<NetworkAttachment> = Vec::new();
     let configs = task.spec.as_ref().map_or(&[][..], |s| &s.networks);
     for config in configs.iter().filter(|c| !name::is_predefined_network(&c.target)) {
         if pass.network(&config.target).is_none() {
-            return Err(format!("network {} no longer exists", config.target));
+            return Err(AllocationError::NetworkRemoved { network: config.target.clone() });
         }
         let network_id = config.target.clone();
         attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
     }
+
     if service.needs_ingress_network()
         && let Some(network) = ingress_network(pass)
         && attachments.iter().all(|a| a.network_id != network.id)
@@ -115,5 +125,6 @@ fn task_attachments(
         let network_id = network.id.clone();
         attachments.push(NetworkAttachment { network_id, ..NetworkAttachment::default() });
     }
+
     Ok(attachments)
 }

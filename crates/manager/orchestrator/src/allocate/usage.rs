@@ -1,6 +1,5 @@
 //! Address and subnet usage reports for users, computed with the allocator's own logic.
 
-use ipnet::Ipv4Net;
 use swarm_api::object::Stored;
 use swarm_api::{Driver, Network, NetworkUsage, PoolUsage, Service};
 use swarm_raft_store::View;
@@ -31,9 +30,11 @@ pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> Ad
     let cache = PassCache::new(view);
     let pass = Pass::new(&cache, 0, &mut no_ids);
     let mut pools = IpPools::new(&pass);
+
     let mut networks: Vec<NetworkUsage> =
         pass.all_networks().map(|network| network_usage(&pass, &mut pools, network)).collect();
     networks.sort_by(|a, b| a.name.cmp(&b.name));
+
     if let Some(projection) = projection {
         add_projection(&pass, projection, &mut networks);
     }
@@ -42,18 +43,24 @@ pub fn address_usage(view: &View, projection: Option<ScaleProjection<'_>>) -> Ad
 
 fn network_usage(pass: &Pass<'_>, pools: &mut IpPools, network: &Network) -> NetworkUsage {
     let in_network = |id: &str, address: &str| id == network.id && !address.is_empty();
-    let services = pass.all_services().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
-    let services = services.filter(|v| in_network(&v.network_id, &v.address)).count() as u64;
-    let nodes = pass.all_nodes().flat_map(|n| &n.attachments);
-    let nodes = nodes.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
-    let tasks = pass.all_tasks().filter(|t| !t.is_terminal()).flat_map(|t| &t.networks);
-    let tasks = tasks.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
-    let containers = pass.all_nodes().flat_map(|n| &n.container_attachments);
-    let tasks = tasks + containers.filter(|g| in_network(&g.network_id, &g.address)).count() as u64;
+
+    let vips = pass.all_services().flat_map(|s| &s.endpoint).flat_map(|e| &e.virtual_ips);
+    let services = vips.filter(|vip| in_network(&vip.network_id, &vip.address)).count() as u64;
+
+    let of_nodes = pass.all_nodes().flat_map(|node| &node.attachments);
+    let nodes = of_nodes.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+
+    // Standalone containers are reported as tasks.
+    let of_tasks = pass.all_tasks().filter(|t| !t.is_terminal()).flat_map(|t| &t.networks);
+    let of_containers = pass.all_nodes().flat_map(|node| &node.container_attachments);
+    let tasks = of_tasks.filter(|a| in_network(&a.network_id, &a.address)).count() as u64
+        + of_containers.filter(|a| in_network(&a.network_id, &a.address)).count() as u64;
+
     let pool = pools.get(pass, &network.id);
     let (size, free) = pool.map_or((0, 0), |pool| (pool.size(), pool.free_count()));
     let mut subnets: Vec<String> = network.subnets().iter().map(ToString::to_string).collect();
     subnets.extend(network.ipv6_subnet().map(|net| net.to_string()));
+
     NetworkUsage {
         network_id: network.id.clone(),
         name: network.name().to_owned(),
@@ -77,6 +84,7 @@ fn add_projection(
 ) {
     let Some(current_replicas) = service.replicas() else { return };
     let additional_replicas = replicas.saturating_sub(current_replicas);
+
     for id in service_networks(pass, service).unwrap_or_default() {
         let Some(usage) = networks.iter_mut().find(|u| u.network_id == id) else { continue };
         let is_overlay = pass.network(&id).is_some_and(|n| n.driver() == Driver::Overlay);
@@ -91,12 +99,18 @@ fn add_projection(
 fn pool_usages(pass: &Pass<'_>) -> Vec<PoolUsage> {
     let (pools, default_prefix_len) = ipv4_pools(pass);
     let used = UsedRanges::new(pass);
-    let pool_usage = |pool: &Ipv4Net| {
+
+    let mut all = Vec::new();
+    for pool in pools {
         let prefix_len = default_prefix_len.max(pool.prefix_len());
-        let (subnets, free) = (subnet_count(*pool, prefix_len), used.count_free(*pool, prefix_len));
-        PoolUsage { pool: pool.to_string(), prefix_length: prefix_len.into(), subnets, free }
-    };
-    let mut all: Vec<PoolUsage> = pools.iter().map(pool_usage).collect();
+        all.push(PoolUsage {
+            pool: pool.to_string(),
+            prefix_length: prefix_len.into(),
+            subnets: subnet_count(pool, prefix_len),
+            free: used.count_free(pool, prefix_len),
+        });
+    }
+
     let pool = ipv6::ipv6_pool(pass);
     let used =
         pass.all_networks().filter_map(ipv6::claimed_subnet).filter(|net| pool.contains(net));

@@ -3,12 +3,11 @@
 
 use std::collections::HashMap;
 
-use swarm_api::object::Stored;
 use swarm_api::{ContainerAttachment, Network, Node, NodeRole};
 use swarm_raft_store::View;
 
 use super::NetworkConnector;
-use crate::allocate::{IpPools, allocate_address, claim_address};
+use crate::allocate::{AllocationError, IpPools, allocate_address, claim_address, network_name};
 use crate::pass::Pass;
 
 /// Result of replacing a node's container attachments.
@@ -17,7 +16,7 @@ pub struct SyncResult {
     /// Networks that were expanded.
     pub networks: Vec<Network>,
     /// The resulting attachment or error for each requested attachment, in request order.
-    pub results: Vec<Result<ContainerAttachment, String>>,
+    pub results: Vec<Result<ContainerAttachment, AllocationError>>,
 }
 
 impl NetworkConnector {
@@ -31,42 +30,53 @@ impl NetworkConnector {
         self.0.update(view);
         let mut no_ids = String::new;
         let mut pass = Pass::new(&self.0, 0, &mut no_ids);
+
         let mut node = node.clone();
         // Release removed attachments first, so that their addresses can be reused.
         node.container_attachments.retain(|existing| {
             requested.iter().any(|attachment| is_same_attachment(attachment, existing))
         });
-        let (node_id, retained) = (node.id.clone(), node.container_attachments.clone());
         pass.put_node(node.clone());
+
         let mut pools = IpPools::new(&pass);
         let mut quota = AddressQuota { node: &node, remaining: HashMap::new() };
-        let mut allocate = |mut attachment: ContainerAttachment| {
-            let existing = retained
-                .iter()
-                .find(|existing| is_same_attachment(&attachment, existing))
-                .map(|existing| &existing.address);
-            // Return the address that is already allocated, because the node may have missed an earlier response.
-            if let Some(existing) = existing.filter(|existing| {
-                attachment.address.is_empty() || attachment.address == **existing
-            }) {
-                attachment.address.clone_from(existing);
-                return Ok(attachment);
-            }
-            quota.charge(&pass, &mut pools, &attachment.network_id)?;
-            attachment.address = if attachment.address.is_empty() {
-                allocate_address(&mut pass, &mut pools, &node_id, &attachment.network_id)?
-            } else {
-                let target = (attachment.network_id.as_str(), attachment.address.as_str());
-                claim_address(&mut pass, &mut pools, &node_id, target)?
-            };
-            Ok(attachment)
-        };
-        let results: Vec<Result<ContainerAttachment, String>> =
-            requested.into_iter().map(&mut allocate).collect();
+        let mut results = Vec::new();
+        for attachment in requested {
+            let address = container_address(&mut pass, &mut pools, &mut quota, &attachment);
+            results.push(address.map(|address| ContainerAttachment { address, ..attachment }));
+        }
+
         // The node may have been attached to new networks.
-        let mut node = pass.nodes.remove(&node_id).unwrap_or(node);
+        let mut node = pass.nodes.remove(&node.id).unwrap_or(node);
         node.container_attachments = results.iter().flatten().cloned().collect();
         SyncResult { node, networks: pass.networks.into_values().collect(), results }
+    }
+}
+
+/// Returns the address for an attachment on the node of `quota`, allocating it if necessary.
+fn container_address(
+    pass: &mut Pass<'_>,
+    pools: &mut IpPools,
+    quota: &mut AddressQuota<'_>,
+    attachment: &ContainerAttachment,
+) -> Result<String, AllocationError> {
+    let node = quota.node;
+    let ContainerAttachment { network_id, address, .. } = attachment;
+
+    // A node that missed an earlier response repeats its request, and gets the same address.
+    let existing =
+        node.container_attachments.iter().find(|existing| is_same_attachment(attachment, existing));
+    if let Some(existing) = existing
+        && (address.is_empty() || *address == existing.address)
+    {
+        return Ok(existing.address.clone());
+    }
+
+    quota.charge(pass, pools, network_id)?;
+    if address.is_empty() {
+        allocate_address(pass, pools, &node.id, network_id)
+    } else {
+        claim_address(pass, pools, &node.id, network_id, address)
     }
 }
 
@@ -85,35 +95,34 @@ impl AddressQuota<'_> {
         pass: &Pass<'_>,
         pools: &mut IpPools,
         network_id: &str,
-    ) -> Result<(), String> {
+    ) -> Result<(), AllocationError> {
         let node = self.node;
-        let Some(pool) = pools.get(pass, network_id).filter(|_| node.role() == NodeRole::Worker)
-        else {
+        let Some(pool) = pools.get(pass, network_id) else { return Ok(()) };
+        if node.role() != NodeRole::Worker {
             return Ok(());
-        };
+        }
+
         let remaining = self.remaining.entry(network_id.to_owned()).or_insert_with(|| {
-            let used =
-                node.container_attachments.iter().filter(|g| g.network_id == network_id).count()
-                    as u64;
+            let containers = node.container_attachments.iter();
+            let used = containers.filter(|a| a.network_id == network_id).count() as u64;
             if pool.auto_expands() {
                 return (pool.size() / 2).saturating_sub(used);
             }
+
             // Keep at least as many addresses free as the containers use. The node may need one too.
             let is_attached = node.attachments.iter().any(|a| a.network_id == network_id);
             pool.free_count().saturating_sub(used + u64::from(!is_attached)) / 2
         });
-        *remaining = remaining.checked_sub(1).ok_or_else(|| {
-            let name = pass.network(network_id).map_or(network_id, Stored::name);
-            format!(
-                "containers on a worker may use at most half of the available addresses of network \
-                 {name}: add more with 'swarmctl network update --add-subnet CIDR {name}'"
-            )
-        })?;
+
+        if *remaining == 0 {
+            return Err(AllocationError::QuotaExceeded { network: network_name(pass, network_id) });
+        }
+        *remaining -= 1;
         Ok(())
     }
 }
 
 /// Returns whether both attachments refer to the same container and network.
 fn is_same_attachment(a: &ContainerAttachment, b: &ContainerAttachment) -> bool {
-    (&a.container_id, &a.network_id) == (&b.container_id, &b.network_id)
+    a.container_id == b.container_id && a.network_id == b.network_id
 }

@@ -11,13 +11,14 @@ const MAX_SKEW_NANOS: i64 = 1_000_000_000;
 
 /// Shifts future timestamps of the service's tasks back to the present, preserving the intervals between a task's timestamps.
 pub(crate) fn correct_timestamps(pass: &mut Pass<'_>, service_id: &str) {
-    let now = pass.now;
-    let tasks = pass.tasks_of_service(service_id);
-    let skewed: Vec<(String, i64)> = tasks
-        .map(|task| (task, status_time(task).saturating_sub(now)))
-        .filter(|(_, skew)| *skew > MAX_SKEW_NANOS)
-        .map(|(task, skew)| (task.id.clone(), skew))
-        .collect();
+    let mut skewed = Vec::new();
+    for task in pass.tasks_of_service(service_id) {
+        let skew = status_time(task).saturating_sub(pass.now);
+        if skew > MAX_SKEW_NANOS {
+            skewed.push((task.id.clone(), skew));
+        }
+    }
+
     for (id, skew) in skewed {
         pass.edit_task(&id, |task| {
             let status = task.status.as_mut().and_then(|s| s.timestamp.as_mut());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::{RunState, Service, Task, TaskState, UpdateState};
+use swarm_api::{RunState, Service, TaskState, UpdateState};
 
 use crate::job;
 use crate::pass::Pass;
@@ -19,13 +19,18 @@ pub(crate) fn restart_if_replaced(pass: &mut Pass<'_>, service_id: &str) {
     if service.dependents_restarted_version == version || !is_replacing_tasks(pass, service) {
         return;
     }
+
     let service = Service { dependents_restarted_version: version, ..service.clone() };
     let restarted: Vec<Service> = find_dependents(pass, &service)
         .into_iter()
         .filter(|dependent| has_started_current_spec(pass, dependent))
         .map(|dependent| force_update(dependent.clone(), service.spec_name(), pass.now))
         .collect();
-    restarted.into_iter().chain([service]).for_each(|service| pass.put_service(service));
+
+    for dependent in restarted {
+        pass.put_service(dependent);
+    }
+    pass.put_service(service);
 }
 
 /// Returns whether the service is in an update that only restarts it for a dependency.
@@ -42,9 +47,12 @@ fn is_replacing_tasks(pass: &Pass<'_>, service: &Service) -> bool {
             && service.schedule().is_none()
             && service.spec_version != service.previous_spec_version;
     }
-    let Some(status) = service.update_status.as_ref().filter(|_| service.is_updating()) else {
+
+    let Some(status) = &service.update_status else { return false };
+    if !service.is_updating() {
         return false;
-    };
+    }
+
     pass.tasks_of_service(&service.id).any(|task| {
         task.spec_version == service.spec_version
             && pass.creation_order(task) > status.started_index
@@ -62,6 +70,7 @@ fn find_dependents<'p>(pass: &'p Pass<'_>, root: &Service) -> Vec<&'p Service> {
             by_dependency.entry(&dependency.service).or_default().push(service);
         }
     }
+
     let mut visited = BTreeSet::from([root.id.as_str()]);
     let mut queue = by_dependency.remove(root.spec_name()).unwrap_or_default();
     let mut dependents = Vec::new();
@@ -84,25 +93,29 @@ fn can_restart(service: &Service) -> bool {
 /// Returns whether the service has a task that no pending update is going to replace. If not, as after a deployment that
 /// changed the service together with its dependency, a restart would be redundant.
 fn has_started_current_spec(pass: &Pass<'_>, service: &Service) -> bool {
-    let is_current = |task: &Task| match service.is_job() {
-        true => service.is_current_task(task),
-        false => task.should_run() && matches_spec(pass, service, task),
-    };
-    let mut tasks = pass.tasks_of_service(&service.id);
-    tasks.any(|task| task.state() >= TaskState::Assigned && is_current(task))
+    let mut assigned =
+        pass.tasks_of_service(&service.id).filter(|task| task.state() >= TaskState::Assigned);
+    if service.is_job() {
+        assigned.any(|task| service.is_current_task(task))
+    } else {
+        assigned.any(|task| task.should_run() && matches_spec(pass, service, task))
+    }
 }
 
 /// Replaces the tasks like `service update --force`, but keeps the previous spec, which remains the target of a rollback.
 fn force_update(mut service: Service, dependency: &str, now: i64) -> Service {
     let has_own_update =
         service.update_state() == UpdateState::Updating && !is_dependency_restart(&service);
+
     if let Some(task) = service.spec.as_mut().and_then(|spec| spec.task.as_mut()) {
         task.force_update = task.force_update.wrapping_add(1);
     }
+
     service.spec_version = service.version();
     service.dependents_restarted_version = Some(service.spec_version);
     service.dependency_restart_version = (!has_own_update).then_some(service.spec_version);
     service.update_status = None;
+
     if service.is_job() {
         job::start_run(&mut service, now, &format!("{dependency} was updated"));
     }

@@ -43,8 +43,11 @@ fn ordering_deadline(pass: &Pass<'_>, service: &Service) -> Option<i64> {
     if !is_blocked(service) || !dependencies(service).iter().any(|d| d.ordering_only) {
         return None;
     }
-    let update = service.update_status.as_ref().filter(|_| service.is_updating());
-    let update_start = update.and_then(|status| status.started_at.as_ref()).map(to_nanos);
+
+    let update_start = match &service.update_status {
+        Some(status) if service.is_updating() => status.started_at.as_ref().map(to_nanos),
+        _ => None,
+    };
     let tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
     let start = tasks.map(|task| pass.created_at(task)).chain(update_start).min()?;
     Some(start.saturating_add(nanos(defaults::DEPENDENCY_WAIT)))
@@ -60,12 +63,14 @@ fn first_unmet(pass: &Pass<'_>, service: &Service) -> Option<String> {
     awaited.find_map(|dependency| unmet_reason(pass, dependency))
 }
 
+/// Returns the status message of a task that waits for `dependency`, or `None` if it is met.
 fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     let name = &dependency.service;
     let Some(stored) = pass.view.by_name::<Service>(name) else {
         return Some(format!("waiting for service {name} to be created"));
     };
     let service = pass.service(stored.id()).unwrap_or(stored);
+
     if dependency.ordering_only && !is_expected_to_start(service) {
         return None;
     }
@@ -80,39 +85,44 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     if dependency.restart && has_outdated_tasks(pass, service) {
         return Some(format!("waiting for {name} to be updated"));
     }
-    let tasks = || pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
+
+    let mut tasks = pass.tasks_of_service(&service.id).filter(|t| has_current_spec(service, t));
     match dependency.condition() {
-        DependencyCondition::ServiceStarted => {
-            let started = |t: &Task| {
-                (TaskState::Starting..=TaskState::Complete).contains(&t.state())
-                    && t.status.as_ref().is_none_or(|status| !status.post_start_pending)
-            };
-            (!tasks().any(started)).then(|| format!("waiting for {name} to start"))
-        }
-        // A task with a health check reaches `Running` only when it is healthy.
-        DependencyCondition::ServiceHealthy => {
-            let healthy = |t: &Task| t.state() == TaskState::Running && t.should_run();
-            (!tasks().any(healthy)).then(|| format!("waiting for {name} to be healthy"))
-        }
+        DependencyCondition::ServiceStarted if tasks.any(has_started) => None,
+        DependencyCondition::ServiceStarted => Some(format!("waiting for {name} to start")),
+        DependencyCondition::ServiceHealthy if tasks.any(is_healthy) => None,
+        DependencyCondition::ServiceHealthy => Some(format!("waiting for {name} to be healthy")),
         DependencyCondition::ServiceCompleted => match service.latest_run().map(|r| r.state()) {
             Some(RunState::Complete) => None,
             Some(RunState::Failed) => {
                 Some(format!("waiting for {name} to complete; its last run failed"))
             }
-            None if tasks().any(|t| t.state() == TaskState::Complete) => None,
+            None if tasks.any(|task| task.state() == TaskState::Complete) => None,
             _ => Some(format!("waiting for {name} to complete")),
         },
     }
 }
 
+/// Returns whether the task has started and finished its post-start hooks.
+fn has_started(task: &Task) -> bool {
+    (TaskState::Starting..=TaskState::Complete).contains(&task.state())
+        && task.status.as_ref().is_none_or(|status| !status.post_start_pending)
+}
+
+/// A task with a health check reaches `Running` only when it is healthy.
+fn is_healthy(task: &Task) -> bool {
+    task.state() == TaskState::Running && task.should_run()
+}
+
 /// Returns whether an update is still going to replace tasks of the service, which a dependent would then lose again.
 fn has_outdated_tasks(pass: &Pass<'_>, service: &Service) -> bool {
-    let is_outdated = |task: &Task| {
+    if service.is_job() || service.is_update_paused() {
+        return false;
+    }
+
+    pass.tasks_of_service(&service.id).any(|task| {
         task.should_run() && !is_node_lost(pass, task) && !matches_spec(pass, service, task)
-    };
-    !service.is_job()
-        && !service.is_update_paused()
-        && pass.tasks_of_service(&service.id).any(is_outdated)
+    })
 }
 
 /// Returns whether the service starts a task without being scaled up or triggered by its schedule.

@@ -47,6 +47,7 @@ fn available_parallelism(pass: &Pass<'_>, service: &Service) -> usize {
         _ if service.is_job() => return usize::MAX,
         n => usize::try_from(n).unwrap_or(usize::MAX),
     };
+
     let moving =
         tasks_by_slot(pass, &service.id).into_values().filter(|tasks| is_moving(tasks)).count();
     parallelism.saturating_sub(moving)
@@ -64,38 +65,50 @@ fn is_moving(tasks: &[&Task]) -> bool {
 pub(crate) fn drain_slot(
     pass: &mut Pass<'_>,
     service: &Service,
-    (tasks, live): (&[Task], &[&Task]),
+    tasks: &[Task],
+    live: &[&Task],
     budget: &mut DrainBudget,
     wakeup: &mut WakeupTime,
 ) {
-    let is_draining = |t: &&&Task| NodeCondition::for_task(pass, t) == NodeCondition::Draining;
-    let draining: Vec<Task> = live.iter().filter(is_draining).map(|t| Task::clone(t)).collect();
-    let Some(last_draining) = draining.last() else { return };
-    let on_other_nodes: Vec<&&Task> = live.iter().filter(|t| !is_draining(t)).collect();
+    let (draining, on_other_nodes): (Vec<&Task>, Vec<&Task>) = live
+        .iter()
+        .partition(|task| NodeCondition::for_task(pass, task) == NodeCondition::Draining);
+    let Some(&last_draining) = draining.last() else { return };
+    let has_replacement = !on_other_nodes.is_empty();
+    let can_move = !has_replacement && !service.is_global();
+
+    // A task that is waiting out a restart delay serves nothing, so it can be stopped at once. The
+    // delay continues on another node.
     let start_at = last_draining.start_after.as_ref().map(to_nanos).filter(|time| *time > pass.now);
     let is_delayed = start_at.is_some() && last_draining.state() < TaskState::Running;
-    if is_delayed && on_other_nodes.is_empty() && !service.is_global() {
-        // The task is waiting out a restart delay, which can continue on another node.
-        draining.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
+    if is_delayed && can_move {
+        shut_down(pass, &draining);
         return replace_task(pass, service, last_draining, TaskState::Ready, start_at);
     }
-    let should_move =
-        on_other_nodes.is_empty() && !service.is_global() && should_restart(last_draining, tasks);
-    let is_replaced = on_other_nodes.iter().any(|t| t.state() == TaskState::Running);
-    // A job task restarts from scratch on another node, so there is no benefit in keeping the old task running.
-    let should_stop = (on_other_nodes.is_empty() && !should_move) || service.is_job();
-    let is_replacement_prepared = on_other_nodes.iter().any(|t| is_prepared(pass, t));
-    // The last task that serves requests stops only after another task is serving.
-    let can_stop = |budget: &mut DrainBudget| {
-        is_replaced
-            || service.is_job()
-            || budget.try_stop(pass, service, &Slot::for_task(last_draining))
-    };
-    if (is_replaced || should_stop || is_replacement_prepared) && can_stop(budget) {
-        draining.iter().for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
+
+    let should_move = can_move && should_restart(last_draining, tasks);
+    let is_replaced = on_other_nodes.iter().any(|task| task.state() == TaskState::Running);
+    let is_replacement_prepared = on_other_nodes.iter().any(|task| is_prepared(pass, task));
+    let is_never_replaced = !has_replacement && !should_move;
+
+    // A job task starts from scratch on another node, so nothing is gained by keeping it running.
+    if is_replaced || service.is_job() {
+        shut_down(pass, &draining);
+    } else if is_replacement_prepared || is_never_replaced {
+        // This leaves the slot without a running task, so another slot must be serving.
+        if budget.try_stop(pass, service, &Slot::for_task(last_draining)) {
+            shut_down(pass, &draining);
+        }
     }
+
     if should_move && budget.try_take_move(pass, service) {
-        create_replacement(pass, service, (last_draining, tasks), wakeup);
+        create_replacement(pass, service, last_draining, tasks, wakeup);
+    }
+}
+
+fn shut_down(pass: &mut Pass<'_>, tasks: &[&Task]) {
+    for task in tasks {
+        pass.raise_desired_state(&task.id, TaskState::Shutdown);
     }
 }
 
@@ -103,14 +116,19 @@ pub(crate) fn drain_slot(
 fn create_replacement(
     pass: &mut Pass<'_>,
     service: &Service,
-    (last, tasks): (&Task, &[Task]),
+    last: &Task,
+    tasks: &[Task],
     wakeup: &mut WakeupTime,
 ) {
     let update: Option<&UpdateConfig> = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let overlaps = update_order(service, update) == UpdateOrder::StartFirst || may_overlap(service);
     let desired = if overlaps { TaskState::Running } else { TaskState::Ready };
-    let is_newer = |t: &&Task| pass.creation_order(t) > pass.creation_order(last);
-    match tasks.iter().rfind(|t| is_newer(t) && self_terminated(t)) {
+
+    // If an earlier replacement failed, the restart delay applies to the next attempt.
+    let failed_replacement = tasks.iter().rfind(|task| {
+        pass.creation_order(task) > pass.creation_order(last) && self_terminated(task)
+    });
+    match failed_replacement {
         Some(failed) => retry_replacement(pass, service, failed, desired, wakeup),
         None => replace_task(pass, service, last, desired, None),
     }

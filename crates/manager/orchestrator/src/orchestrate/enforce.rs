@@ -24,24 +24,30 @@ pub(crate) fn evict_ineligible_tasks(
     if !node.is_available() {
         return;
     }
+
     // Tasks that the node has not admitted yet do not use its resources.
     let live = pass.tasks_of_node(node_id).filter(|t| t.occupies_node() && t.should_run());
     let mut live: Vec<&Task> = live.collect();
     live.sort_by_key(|t| (pass.creation_order(t), &t.id));
+
     // Older tasks have priority for resources.
     let mut available =
         node.description.as_ref().and_then(|d| d.resources.as_ref()).map(NodeResources::new);
-    let mut fits = |t: &Task| available.as_mut().is_none_or(|available| available.try_reserve(t));
-    let evicted: Vec<(String, String, bool)> = live
-        .into_iter()
-        .filter(|t| {
-            !satisfies_constraints(pass, node, t) || !(shares_reservation(pass, t) || fits(t))
-        })
-        .map(|t| {
-            let has_data = !t.volumes.is_empty() && t.state() == TaskState::Running;
-            (t.id.clone(), t.service_id.clone(), has_data && !satisfies_constraints(pass, node, t))
-        })
-        .collect();
+    let mut evicted = Vec::new();
+    for task in live {
+        let violates_constraints = !satisfies_constraints(pass, node, task);
+        let may_stay = !violates_constraints
+            && (shares_reservation(pass, task)
+                || available.as_mut().is_none_or(|available| available.try_reserve(task)));
+        if may_stay {
+            continue;
+        }
+
+        let has_data = !task.volumes.is_empty() && task.state() == TaskState::Running;
+        let must_move_volumes = has_data && violates_constraints;
+        evicted.push((task.id.clone(), task.service_id.clone(), must_move_volumes));
+    }
+
     for (task_id, service_id, must_move_volumes) in evicted {
         services.insert(service_id);
         if must_move_volumes {
@@ -49,6 +55,7 @@ pub(crate) fn evict_ineligible_tasks(
             pass.edit_task(&task_id, |task| REASON.clone_into(&mut task.eviction_reason));
             continue;
         }
+
         pass.set_observed_state(&task_id, TaskState::Rejected, REASON);
         pass.edit_task(&task_id, |task| {
             task.status.get_or_insert_default().set_termination_reason(TerminationReason::Evicted);
@@ -58,14 +65,16 @@ pub(crate) fn evict_ineligible_tasks(
 
 /// Returns whether the task reuses the reservation of its predecessor in the same slot and on the same node.
 fn shares_reservation(pass: &Pass<'_>, task: &Task) -> bool {
-    let is_predecessor = |t: &Task| {
-        t.id != task.id
-            && t.node_id == task.node_id
-            && t.occupies_node()
-            && Slot::for_task(t) == Slot::for_task(task)
-    };
-    task.desired_state() == TaskState::Ready
-        && pass.tasks_of_service(&task.service_id).any(is_predecessor)
+    if task.desired_state() != TaskState::Ready {
+        return false;
+    }
+
+    pass.tasks_of_service(&task.service_id).any(|other| {
+        other.id != task.id
+            && other.node_id == task.node_id
+            && other.occupies_node()
+            && Slot::for_task(other) == Slot::for_task(task)
+    })
 }
 
 /// Returns whether the node satisfies the task's placement constraints. An outdated task is checked against its own spec

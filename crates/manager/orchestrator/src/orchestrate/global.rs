@@ -14,6 +14,7 @@ use crate::slot::{Slot, tasks_by_slot};
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
     let eligible = eligible_nodes(pass, service);
     let by_slot = tasks_by_slot(pass, &service.id);
+
     let mut to_stop = Vec::new();
     for (slot, tasks) in &by_slot {
         let desired = match pass.node(&slot.node_id) {
@@ -25,28 +26,33 @@ pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service) {
         };
         to_stop.extend(tasks.iter().map(|t| (t.id.clone(), desired)));
     }
-    let vacant = |slot: &Slot| by_slot.get(slot).is_none_or(|tasks| !is_occupied(tasks));
-    let available = eligible.iter().filter(|(_, is_available)| **is_available);
-    let to_create: Vec<(Slot, bool)> = available
-        .map(|(id, _)| Slot { node_id: id.clone(), ..Slot::default() })
-        .filter(vacant)
-        .map(|slot| with_must_wait(pass, &by_slot, slot))
-        .collect();
-    drop(by_slot);
+
+    let mut to_create = Vec::new();
+    for (node_id, &is_available) in &eligible {
+        let slot = Slot { node_id: node_id.clone(), ..Slot::default() };
+        let is_vacant = by_slot.get(&slot).is_none_or(|tasks| !is_occupied(tasks));
+        if is_available && is_vacant {
+            to_create.push(with_must_wait(pass, &by_slot, slot));
+        }
+    }
+
     for (id, desired) in to_stop {
         pass.raise_desired_state(&id, desired);
     }
-    for (slot, delayed) in to_create {
-        create_task(pass, service, &slot, delayed);
+    for (slot, must_wait) in to_create {
+        create_task(pass, service, &slot, must_wait);
     }
 }
 
 /// Returns the nodes eligible for a global service, and whether each currently accepts new tasks.
 pub(crate) fn eligible_nodes(pass: &Pass<'_>, service: &Service) -> BTreeMap<String, bool> {
     let Some(spec) = service.task_spec() else { return BTreeMap::new() };
-    let fits =
-        |n: &&Node| meets_constraints(n, spec) && n.availability() != NodeAvailability::Drain;
-    pass.all_nodes().filter(fits).map(|n| (n.id.clone(), n.is_available())).collect()
+    pass.all_nodes()
+        .filter(|node| {
+            meets_constraints(node, spec) && node.availability() != NodeAvailability::Drain
+        })
+        .map(|node| (node.id.clone(), node.is_available()))
+        .collect()
 }
 
 /// Returns whether the node should run a task of a global service with this spec, regardless of the state of its last task.

@@ -26,23 +26,26 @@ const LATE_THRESHOLD_NANOS: i64 = 60 * 1_000_000_000;
 pub(crate) fn reconcile(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     let mut service = service.clone();
     start_due_run(pass.now, &mut service, wakeup);
+
     let mut runs = std::mem::take(&mut service.job_status.get_or_insert_default().runs);
-    let is_cron_job = service.schedule().is_some();
-    let may_create_tasks = |run: &JobRun| match run.state() {
-        RunState::Active => true,
-        // The newest run of a job without a cron schedule also creates tasks for nodes that join later.
-        RunState::Complete | RunState::Failed => !is_cron_job,
-        RunState::Replaced => false,
-    };
-    let can_start = stop_obsolete_runs(pass, &service, &runs, wakeup);
-    for run in runs.iter_mut().filter(|run| may_create_tasks(run)) {
-        if can_start {
+    if stop_obsolete_runs(pass, &service, &runs, wakeup) {
+        for run in runs.iter_mut().filter(|run| may_create_tasks(&service, run)) {
             advance_run(pass, &service, run);
         }
     }
+
     service.job_status.get_or_insert_default().runs = runs;
     job::prune_history(&mut service);
     pass.put_service(service);
+}
+
+fn may_create_tasks(service: &Service, run: &JobRun) -> bool {
+    match run.state() {
+        RunState::Active => true,
+        // A finished run of a job without a cron schedule still covers nodes that join later.
+        RunState::Complete | RunState::Failed => service.schedule().is_none(),
+        RunState::Replaced => false,
+    }
 }
 
 /// Starts a scheduled run if one is due. Missed occurrences are coalesced into a single run.
@@ -50,20 +53,26 @@ fn start_due_run(now: i64, service: &mut Service, wakeup: &mut WakeupTime) {
     let Some(schedule) = service.schedule().cloned() else { return };
     // The control API rejects invalid schedules.
     let Ok(cron) = CronSchedule::parse(&schedule) else { return };
+
     let status: &mut JobStatus = service.job_status.get_or_insert_default();
     let due = status.next_run_at.as_ref().map(to_nanos);
     if let Some(time) = due.filter(|time| *time > now) {
         return wakeup.request_at(time);
     }
+
     let next = cron.next_after(now);
     status.next_run_at = next.map(from_nanos);
-    next.into_iter().for_each(|time| wakeup.request_at(time));
+    if let Some(time) = next {
+        wakeup.request_at(time);
+    }
+
+    // A job that has just been created has no due time yet.
     let Some(due) = due else { return };
     let count = cron.count_occurrences(due, now);
     let active = status.runs.iter_mut().rev().find(|run| run.state() == RunState::Active);
-    match active.filter(|_| schedule.concurrency() == Concurrency::Forbid) {
-        Some(run) => run.skipped += count,
-        None => job::start_run(service, now, &late_message(&cron, due, now, count)),
+    match active {
+        Some(run) if schedule.concurrency() == Concurrency::Forbid => run.skipped += count,
+        _ => job::start_run(service, now, &late_message(&cron, due, now, count)),
     }
 }
 
@@ -84,14 +93,12 @@ fn stop_obsolete_runs(
     runs: &[JobRun],
     wakeup: &mut WakeupTime,
 ) -> bool {
-    let run_state = |task: &Task| {
-        runs.iter().find(|run| run.iteration == task.job_iteration).map(JobRun::state)
-    };
     let mut to_stop = Vec::new();
     let mut stopped_by = None;
     let started_at = runs.last().and_then(|run| run.started_at.as_ref()).map_or(0, to_nanos);
     for task in pass.tasks_of_service(&service.id) {
-        let desired = match run_state(task) {
+        let run = runs.iter().find(|run| run.iteration == task.job_iteration);
+        let desired = match run.map(JobRun::state) {
             None => TaskState::Remove,
             Some(RunState::Replaced) if !task.is_completed_job_task() => TaskState::Shutdown,
             Some(_) => continue,
@@ -101,10 +108,18 @@ fn stop_obsolete_runs(
         }
         to_stop.push((task.id.clone(), desired));
     }
-    to_stop.iter().for_each(|(id, desired)| pass.raise_desired_state(id, *desired));
-    let blocked_until = stopped_by.filter(|time| *time > pass.now);
-    blocked_until.into_iter().for_each(|time| wakeup.request_at(time));
-    blocked_until.is_none()
+
+    for (id, desired) in to_stop {
+        pass.raise_desired_state(&id, desired);
+    }
+
+    match stopped_by {
+        Some(time) if time > pass.now => {
+            wakeup.request_at(time);
+            false
+        }
+        _ => true,
+    }
 }
 
 /// Slot counts of one run.
@@ -127,14 +142,10 @@ impl RunProgress {
             if slot.job_iteration != run.iteration || !is_occupied(&tasks) {
                 continue;
             }
-            let is_live = |t: &&&Task| {
-                t.should_run()
-                    && !t.is_terminal()
-                    && NodeCondition::for_task(pass, t) != NodeCondition::Down
-            };
+
             if tasks.iter().any(|t| t.is_completed_job_task()) {
                 progress.completed_count += 1;
-            } else if tasks.iter().any(|t| is_live(&t)) {
+            } else if tasks.iter().any(|task| is_working(pass, task)) {
                 progress.active_count += 1;
             } else if let Some(last) = tasks.last() {
                 progress.failure = Some(failure_reason(pass, last));
@@ -145,6 +156,12 @@ impl RunProgress {
     }
 }
 
+fn is_working(pass: &Pass<'_>, task: &Task) -> bool {
+    task.should_run()
+        && !task.is_terminal()
+        && NodeCondition::for_task(pass, task) != NodeCondition::Down
+}
+
 fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
     let name = task.slot_name();
     if !task.is_terminal() {
@@ -153,6 +170,7 @@ fn failure_reason(pass: &Pass<'_>, task: &Task) -> String {
     }
     let status = task.status.clone().unwrap_or_default();
     let reason = if status.err.is_empty() { status.message } else { status.err };
+
     format!("{name}: {reason}")
 }
 
@@ -170,13 +188,14 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
             .filter(|slot| !progress.occupied.contains(slot))
             .collect(),
     };
+
     let by_slot = tasks_by_slot(pass, &service.id);
     let to_create: Vec<(Slot, bool)> =
         vacant.into_iter().map(|slot| with_must_wait(pass, &by_slot, slot)).collect();
-    drop(by_slot);
-    for (slot, delayed) in &to_create {
-        create_task(pass, service, slot, *delayed);
+    for (slot, must_wait) in &to_create {
+        create_task(pass, service, slot, *must_wait);
     }
+
     if progress.active_count > 0 || !to_create.is_empty() {
         if run.state() != RunState::Active {
             run.set_state(RunState::Active);
@@ -184,10 +203,12 @@ fn advance_run(pass: &mut Pass<'_>, service: &Service, run: &mut JobRun) {
         }
         return;
     }
+
     let (state, message) = match progress.failure {
         None => (RunState::Complete, run.message.clone()),
         Some(reason) => {
-            let (done, total) = (progress.completed_count, progress.occupied.len());
+            let done = progress.completed_count;
+            let total = progress.occupied.len();
             (RunState::Failed, format!("{done} of {total} tasks completed; {reason}"))
         }
     };

@@ -22,6 +22,7 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wakeup: &mut W
             None => {}
         }
     }
+
     for id in orphaned {
         pass.set_observed_state(&id, TaskState::Orphaned, "node has been down for 24 hours");
     }
@@ -29,6 +30,10 @@ pub(crate) fn orphan_tasks(pass: &mut Pass<'_>, service_id: &str, wakeup: &mut W
 
 /// Returns the time at which the node's tasks are orphaned, or `None` if the node is not down.
 fn orphan_deadline(node: &Node) -> Option<i64> {
-    let since = node.status.as_ref().filter(|_| node.is_down())?.since.as_ref()?;
+    if !node.is_down() {
+        return None;
+    }
+
+    let since = node.status.as_ref()?.since.as_ref()?;
     Some(to_nanos(since).saturating_add(nanos(ORPHAN_TIMEOUT)))
 }

@@ -12,9 +12,11 @@ const UPDATE_EXTRA_HISTORY: usize = 16;
 
 /// Shuts down tasks that were stopped before being assigned to a node.
 pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
-    let never_ran = |t: &&Task| !t.should_run() && t.state() < TaskState::Assigned;
-    let ids: Vec<String> =
-        pass.tasks_of_service(service_id).filter(never_ran).map(|t| t.id.clone()).collect();
+    let ids: Vec<String> = pass
+        .tasks_of_service(service_id)
+        .filter(|task| !task.should_run() && task.state() < TaskState::Assigned)
+        .map(|task| task.id.clone())
+        .collect();
     for id in ids {
         pass.set_observed_state(
             &id,
@@ -26,9 +28,12 @@ pub(crate) fn shut_down_unassigned(pass: &mut Pass<'_>, service_id: &str) {
 
 /// Deletes the service's removed tasks and excess history. `service` is `None` if the service was deleted.
 pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &str, service: Option<&Service>) {
-    let removable = |t: &&Task| t.desired_state() >= TaskState::Remove && t.is_terminal();
-    let mut to_delete: Vec<String> =
-        pass.tasks_of_service(service_id).filter(removable).map(|t| t.id.clone()).collect();
+    let mut to_delete: Vec<String> = pass
+        .tasks_of_service(service_id)
+        .filter(|task| task.desired_state() >= TaskState::Remove && task.is_terminal())
+        .map(|task| task.id.clone())
+        .collect();
+
     if let Some(service) = service {
         let limit = history_limit(pass, service);
         for tasks in tasks_by_slot(pass, service_id).values() {
@@ -39,7 +44,10 @@ pub(crate) fn reap_tasks(pass: &mut Pass<'_>, service_id: &str, service: Option<
             to_delete.extend(terminated.take(excess).map(|t| t.id.clone()));
         }
     }
-    to_delete.iter().for_each(|id| pass.remove_task(id));
+
+    for id in &to_delete {
+        pass.remove_task(id);
+    }
 }
 
 /// Returns the number of tasks to retain per slot. Restart attempts within a window are counted from the history, so
@@ -49,11 +57,13 @@ fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
     let history = spec.map_or(defaults::TASK_HISTORY, |s| s.task_history_limit);
     // A negative limit retains all tasks, up to `MAX_HISTORY`.
     let history = usize::try_from(history).unwrap_or(MAX_HISTORY);
+
     let restart: RestartPolicy = service.task_spec().and_then(|t| t.restart).unwrap_or_default();
     let base = match usize::try_from(restart.max_attempts).unwrap_or(usize::MAX) {
         0 => history,
         attempts => attempts.saturating_add(1),
     };
+
     let update = service.spec.as_ref().and_then(|s| s.update.as_ref());
     let tracks_failures = match service.update_state() {
         UpdateState::Updating => {
@@ -62,6 +72,7 @@ fn history_limit(pass: &Pass<'_>, service: &Service) -> usize {
         UpdateState::RollbackStarted => true,
         _ => false,
     };
+
     let base = base.min(MAX_HISTORY);
     if tracks_failures { base + UPDATE_EXTRA_HISTORY } else { base }
 }

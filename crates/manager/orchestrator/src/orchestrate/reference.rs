@@ -11,18 +11,24 @@ pub(crate) fn find_missing(pass: &Pass<'_>, spec: &ServiceSpec) -> Option<String
     if let Some(name) = names.find(|name| pass.view.by_name::<Secret>(name).is_none()) {
         return Some(format!("secret {name} no longer exists"));
     }
+
     let task = spec.task.as_ref()?;
     let networks = task.networks.iter().map(|n| n.target.as_str());
     let mut networks = networks.filter(|id| !name::is_predefined_network(id));
     if let Some(id) = networks.find(|id| pass.network(id).is_none()) {
         return Some(format!("network {id} no longer exists"));
     }
+
     let container = task.container.as_ref()?;
     let view = pass.view;
-    let secret = container.secrets.iter().find(|s| view.get::<Secret>(&s.secret_id).is_none());
-    let config = container.configs.iter().find(|c| view.get::<Config>(&c.config_id).is_none());
-    let secret = secret.map(|s| format!("secret {} no longer exists", s.secret_name));
-    secret.or_else(|| config.map(|c| format!("config {} no longer exists", c.config_name)))
+    if let Some(secret) =
+        container.secrets.iter().find(|s| view.get::<Secret>(&s.secret_id).is_none())
+    {
+        return Some(format!("secret {} no longer exists", secret.secret_name));
+    }
+
+    let config = container.configs.iter().find(|c| view.get::<Config>(&c.config_id).is_none())?;
+    Some(format!("config {} no longer exists", config.config_name))
 }
 
 /// Returns a message for the first image in `spec` that the trust policy rejects. The stable version of a canary release is
@@ -32,7 +38,11 @@ pub(crate) fn find_untrusted(
     service: &Service,
     spec: &ServiceSpec,
 ) -> Option<String> {
-    let evaluator = pass.view.cluster()?.trust_evaluator().filter(|_| service.canary.is_none())?;
+    if service.canary.is_some() {
+        return None;
+    }
+
+    let evaluator = pass.view.cluster()?.trust_evaluator()?;
     let mut violations =
         spec.container()?.images().filter_map(|image| evaluator.service_violation(service, image));
     violations.find(|violation| violation.is_enforced()).map(|violation| violation.to_string())

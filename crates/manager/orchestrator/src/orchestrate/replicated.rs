@@ -16,23 +16,27 @@ pub(crate) fn scale(pass: &mut Pass<'_>, service: &Service) {
     let by_slot = tasks_by_slot(pass, &service.id);
     let occupied: BTreeMap<&Slot, &Vec<&Task>> =
         by_slot.iter().filter(|(slot, tasks)| !slot.canary && is_occupied(tasks)).collect();
+
     if occupied.len() > target {
         for id in surplus_task_ids(pass, service, &occupied, target) {
             pass.raise_desired_state(&id, TaskState::Remove);
         }
         return;
     }
+
     let used: BTreeSet<u64> = occupied.keys().map(|slot| slot.number).collect();
     let free = (1..).filter(|number| !used.contains(number));
-    // Committing these tasks triggers another pass, which creates the rest.
-    let missing = free.take((target - occupied.len()).min(pass.remaining_capacity().max(1)));
-    let missing: Vec<(Slot, bool)> = missing
+    // If the plan cannot hold all tasks, its commit triggers another pass, which creates the rest.
+    let count = (target - occupied.len()).min(pass.remaining_capacity().max(1));
+    let missing: Vec<(Slot, bool)> = free
+        .take(count)
         .map(|number| with_must_wait(pass, &by_slot, Slot { number, ..Slot::default() }))
         .collect();
+
     // Requests are waiting for a woken service, whose previous task may take its whole grace period to stop.
     let starts_at_once = service.is_wakeable() && may_overlap(service);
-    for (slot, delayed) in missing {
-        create_task(pass, service, &slot, delayed && !starts_at_once);
+    for (slot, must_wait) in missing {
+        create_task(pass, service, &slot, must_wait && !starts_at_once);
     }
 }
 
@@ -45,35 +49,42 @@ fn surplus_task_ids(
     occupied: &BTreeMap<&Slot, &Vec<&Task>>,
     target: usize,
 ) -> Vec<String> {
-    let mut ranked: Vec<(bool, u64, &str, &Vec<&Task>)> = occupied
-        .iter()
-        .map(|(slot, tasks)| {
-            let live = tasks.iter().rev().find(|t| t.should_run());
-            let is_not_running = live.is_none_or(|t| t.state() != TaskState::Running);
-            (is_not_running, slot.number, live.map_or("", |t| t.node_id.as_str()), *tasks)
-        })
-        .collect();
-    ranked.sort_by_key(|(is_not_running, number, ..)| (*is_not_running, *number));
-    let mut per_node: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut by_rank_on_node: Vec<((u64, usize), &Vec<&Task>)> = ranked
-        .into_iter()
-        .map(|(_, number, node_id, tasks)| {
-            let order = keep_order(pass, service, number, node_id);
-            if node_id.is_empty() {
-                return ((order, usize::MAX), tasks);
-            }
-            let rank_on_node = per_node.entry(node_id).or_default();
-            *rank_on_node += 1;
-            ((order, *rank_on_node), tasks)
-        })
-        .collect();
-    // Keep each node's first slot before any node's second. The sort is stable, so running and low-numbered slots remain
-    // first among equal ranks.
-    by_rank_on_node.sort_by_key(|(rank_on_node, _)| *rank_on_node);
-    by_rank_on_node
-        .split_off(target)
-        .into_iter()
-        .flat_map(|(_, t)| t)
-        .map(|t| t.id.clone())
-        .collect()
+    let mut slots = Vec::new();
+    for (slot, tasks) in occupied {
+        let live = tasks.iter().rfind(|task| task.should_run());
+        slots.push(RankedSlot {
+            number: slot.number,
+            node_id: live.map_or("", |task| task.node_id.as_str()),
+            is_running: live.is_some_and(|task| task.state() == TaskState::Running),
+            rank_on_node: usize::MAX,
+            tasks,
+        });
+    }
+
+    // Number the slots of each node, starting with the one that is most worth keeping.
+    slots.sort_by_key(|slot| (!slot.is_running, slot.number));
+    let mut slots_per_node: BTreeMap<&str, usize> = BTreeMap::new();
+    for slot in slots.iter_mut().filter(|slot| !slot.node_id.is_empty()) {
+        let count = slots_per_node.entry(slot.node_id).or_default();
+        *count += 1;
+        slot.rank_on_node = *count;
+    }
+
+    // Keep each node's first slot before any node's second. The sort is stable, so running and
+    // low-numbered slots remain first among equal ranks.
+    slots.sort_by_cached_key(|slot| {
+        (keep_order(pass, service, slot.number, slot.node_id), slot.rank_on_node)
+    });
+    slots[target..].iter().flat_map(|slot| slot.tasks).map(|task| task.id.clone()).collect()
+}
+
+/// An occupied slot, with the properties that decide whether it survives scaling down.
+struct RankedSlot<'a> {
+    number: u64,
+    /// Empty if the slot has no assigned task.
+    node_id: &'a str,
+    is_running: bool,
+    /// Position among the slots on the same node, from 1. Unassigned slots come last.
+    rank_on_node: usize,
+    tasks: &'a [&'a Task],
 }

@@ -10,7 +10,7 @@ use super::drain::DrainBudget;
 use super::update;
 use crate::pass::Pass;
 use crate::pass::wake::WakeupTime;
-use crate::slot::bound_copy::is_superseded;
+use crate::slot::bound_copy::{is_live, is_superseded};
 use crate::slot::new_task::replace_task;
 use crate::slot::node_condition::{
     NodeCondition, is_node_lost, lease_expiry, may_be_running, stop_deadline,
@@ -22,11 +22,13 @@ use crate::slot::{exited_unexpectedly, is_stop_first, target_state, tasks_by_slo
 /// Shuts down tasks that terminated or lost their node, and creates their replacements.
 pub(crate) fn restart_tasks(pass: &mut Pass<'_>, service: &Service, wakeup: &mut WakeupTime) {
     clock_skew::correct_timestamps(pass, &service.id);
+
     let by_slot: Vec<Vec<Task>> = tasks_by_slot(pass, &service.id)
         .into_values()
         .filter(|tasks| tasks.iter().any(|t| needs_attention(pass, t)))
         .map(|tasks| tasks.into_iter().cloned().collect())
         .collect();
+
     let mut budget = DrainBudget::default();
     for tasks in by_slot {
         restart_slot(pass, service, &tasks, &mut budget, wakeup);
@@ -38,11 +40,16 @@ fn needs_attention(pass: &Pass<'_>, task: &Task) -> bool {
     if task.is_completed_job_task() {
         return false;
     }
-    let node_unhealthy = NodeCondition::for_task(pass, task) != NodeCondition::Healthy;
-    (task.should_run() && (task.is_terminal() || node_unhealthy))
-        || (!task.is_terminal() && NodeCondition::for_task(pass, task) == NodeCondition::Removed)
+
+    let condition = NodeCondition::for_task(pass, task);
+    if task.should_run() {
+        task.is_terminal() || condition != NodeCondition::Healthy
+    } else {
+        !task.is_terminal() && condition == NodeCondition::Removed
+    }
 }
 
+/// Handles one slot in which a task needs attention. `tasks` are all of its tasks, oldest first.
 fn restart_slot(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -50,7 +57,7 @@ fn restart_slot(
     budget: &mut DrainBudget,
     wakeup: &mut WakeupTime,
 ) {
-    let is_global = service.is_global();
+    // A removed node will never report that its tasks have stopped.
     for task in tasks.iter().filter(|t| !t.is_terminal()) {
         if NodeCondition::for_task(pass, task) == NodeCondition::Removed {
             pass.set_observed_state(
@@ -60,34 +67,49 @@ fn restart_slot(
             );
         }
     }
-    let is_lost = |t: &Task| match NodeCondition::for_task(pass, t) {
-        // A global task cannot move, and may still be running when its node returns.
-        NodeCondition::Down => !is_global,
-        NodeCondition::Removed => true,
-        NodeCondition::Healthy | NodeCondition::Draining => false,
-    };
-    let active: Vec<&Task> =
-        tasks.iter().filter(|t| t.should_run() && !t.is_completed_job_task()).collect();
-    let (terminated, live): (Vec<&Task>, Vec<&Task>) =
-        active.into_iter().partition(|t| t.is_terminal() || is_lost(t));
+
+    let (terminated, live): (Vec<&Task>, Vec<&Task>) = tasks
+        .iter()
+        .filter(|task| task.should_run() && !task.is_completed_job_task())
+        .partition(|task| task.is_terminal() || is_lost(pass, service, task));
+
     if live.is_empty()
-        && let Some(time) =
-            terminated.last().and_then(|last| deferred_restart_time(pass, last, tasks))
+        && let Some(last) = terminated.last()
+        && let Some(time) = deferred_restart_time(pass, last, tasks)
     {
         return wakeup.request_at(time);
     }
+
     for task in &terminated {
         pass.raise_desired_state(&task.id, TaskState::Shutdown);
     }
     if !live.is_empty() {
-        drain::drain_slot(pass, service, (tasks, &live), budget, wakeup);
-    } else if let Some(last) = terminated.last()
-        && should_restart(last, tasks)
-        && (!is_global || NodeCondition::for_task(pass, last) == NodeCondition::Healthy)
-    {
-        let start_after = pass.now.saturating_add(restart_delay(pass, last));
-        let start_after = start_after.max(lease_expiry(pass, last).unwrap_or(start_after));
-        replace_task(pass, service, last, TaskState::Ready, Some(start_after));
+        return drain::drain_slot(pass, service, tasks, &live, budget, wakeup);
+    }
+
+    // The replacement of a global task can run only on the same node.
+    let Some(last) = terminated.last() else { return };
+    let has_node =
+        !service.is_global() || NodeCondition::for_task(pass, last) == NodeCondition::Healthy;
+    if !has_node || !should_restart(last, tasks) {
+        return;
+    }
+
+    // A singleton on an unreachable node may keep running until its lease expires.
+    let mut start_after = pass.now.saturating_add(restart_delay(pass, last));
+    if let Some(expiry) = lease_expiry(pass, last) {
+        start_after = start_after.max(expiry);
+    }
+    replace_task(pass, service, last, TaskState::Ready, Some(start_after));
+}
+
+/// Returns whether the task must be given up because of the state of its node.
+fn is_lost(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    match NodeCondition::for_task(pass, task) {
+        // A global task cannot move, and may still be running when its node returns.
+        NodeCondition::Down => !service.is_global(),
+        NodeCondition::Removed => true,
+        NodeCondition::Healthy | NodeCondition::Draining => false,
     }
 }
 
@@ -107,27 +129,36 @@ fn deferred_restart_time(pass: &Pass<'_>, task: &Task, slot_tasks: &[Task]) -> O
 pub(crate) fn shut_down_redundant(pass: &mut Pass<'_>, service: &Service) {
     let mut surplus = Vec::new();
     for tasks in tasks_by_slot(pass, &service.id).values() {
-        let live = tasks.iter().filter(|t| t.should_run() && !t.is_terminal());
-        let mut live: Vec<&&Task> = live.collect();
+        let mut live: Vec<&Task> = tasks.iter().copied().filter(|task| is_live(task)).collect();
         if live.len() < 2 {
             continue;
         }
+
         // Sort the preferred task last: the running one, otherwise the newest.
         live.sort_by_key(|t| t.state() == TaskState::Running);
-        let can_stay = |t: &Task| {
-            NodeCondition::for_task(pass, t) == NodeCondition::Healthy && !is_superseded(pass, t)
-        };
-        let up_to_date = |t: &Task| matches_spec(pass, service, t);
-        // During a paused update, a slot may have no up-to-date task. An outdated task is kept in that case.
-        let has_up_to_date = live.iter().any(|t| can_stay(t) && up_to_date(t));
-        let is_target = |t: &&&Task| can_stay(t) && (up_to_date(t) || !has_up_to_date);
-        let (new, old): (Vec<&&Task>, Vec<&&Task>) = live.into_iter().partition(is_target);
-        for mut group in [new, old] {
+
+        // During a paused update, a slot may have no up-to-date task. An outdated one is then the
+        // target.
+        let has_up_to_date =
+            live.iter().any(|task| can_stay(pass, task) && matches_spec(pass, service, task));
+        let (targets, replaced): (Vec<&Task>, Vec<&Task>) = live.into_iter().partition(|task| {
+            can_stay(pass, task) && (!has_up_to_date || matches_spec(pass, service, task))
+        });
+
+        for mut group in [targets, replaced] {
             group.pop();
-            surplus.extend(group.into_iter().map(|t| t.id.clone()));
+            surplus.extend(group.into_iter().map(|task| task.id.clone()));
         }
     }
-    surplus.iter().for_each(|id| pass.raise_desired_state(id, TaskState::Shutdown));
+
+    for id in &surplus {
+        pass.raise_desired_state(id, TaskState::Shutdown);
+    }
+}
+
+/// Returns whether neither its node nor a volume operation is going to stop the task.
+fn can_stay(pass: &Pass<'_>, task: &Task) -> bool {
+    NodeCondition::for_task(pass, task) == NodeCondition::Healthy && !is_superseded(pass, task)
 }
 
 /// Starts prepared replacements once their delay has elapsed and their predecessor has stopped.
@@ -139,38 +170,55 @@ pub(crate) fn start_prepared_tasks(
     let mut to_start = Vec::new();
     let mut start_first_capacity = None;
     for tasks in tasks_by_slot(pass, &service.id).values() {
-        let waiting = tasks.iter().filter(|t| {
-            t.desired_state() == TaskState::Ready && !t.is_terminal() && t.should_run()
-        });
-        for task in waiting {
-            let earlier = tasks.iter().take_while(|t| t.id != task.id);
-            let has_predecessor = earlier.copied().any(|t| is_active(pass, t));
-            // With stop-first order, the predecessor is stopped once this task is prepared. The scheduler decides the
-            // order, so an unassigned task waits too.
+        for (index, task) in tasks.iter().enumerate() {
+            if task.desired_state() != TaskState::Ready || !is_live(task) {
+                continue;
+            }
+
+            // With stop-first order, the predecessor is stopped once this task is prepared. The
+            // scheduler decides the order, so an unassigned task waits too.
+            let has_predecessor = tasks[..index].iter().any(|earlier| is_active(pass, earlier));
             let is_assigned = task.state() >= TaskState::Assigned;
             if has_predecessor && (is_stop_first(service, task) || !is_assigned) {
                 continue;
             }
-            let stopped_by = tasks
-                .iter()
-                .filter(|t| !has_predecessor && !t.should_run() && may_be_running(pass, t))
-                .map(|t| stop_deadline(pass, t))
-                .max();
-            let start_after = task.start_after.as_ref().map(to_nanos);
-            match start_after.max(stopped_by) {
-                Some(time) if time > pass.now => wakeup.request_at(time),
-                // Restarts after a failure are limited by the restart policy instead of the update parallelism.
-                _ if has_predecessor && task.restart_count == 0 => {
-                    let remaining = start_first_capacity
-                        .get_or_insert_with(|| update::start_first_capacity(pass, service));
-                    to_start.extend((*remaining > 0).then(|| task.id.clone()));
-                    *remaining = remaining.saturating_sub(1);
-                }
-                _ => to_start.push(task.id.clone()),
+
+            // A start-first task overlaps with its predecessor anyway. Any other task waits for
+            // the tasks that are still stopping in its slot.
+            let mut start_at = task.start_after.as_ref().map(to_nanos);
+            if !has_predecessor {
+                start_at = start_at.max(last_stop_deadline(pass, tasks));
             }
+            if let Some(time) = start_at
+                && time > pass.now
+            {
+                wakeup.request_at(time);
+                continue;
+            }
+
+            // The update parallelism limits only first attempts. The restart policy limits retries.
+            if has_predecessor && task.restart_count == 0 {
+                let remaining = start_first_capacity
+                    .get_or_insert_with(|| update::start_first_capacity(pass, service));
+                if *remaining == 0 {
+                    continue;
+                }
+                *remaining -= 1;
+            }
+
+            to_start.push(task.id.clone());
         }
     }
-    to_start.iter().for_each(|id| pass.raise_desired_state(id, target_state(service)));
+
+    for id in &to_start {
+        pass.raise_desired_state(id, target_state(service));
+    }
+}
+
+/// Returns the time at which the wait for the slot's stopping tasks ends, if there are any.
+fn last_stop_deadline(pass: &Pass<'_>, tasks: &[&Task]) -> Option<i64> {
+    let stopping = tasks.iter().filter(|task| !task.should_run() && may_be_running(pass, task));
+    stopping.map(|task| stop_deadline(pass, task)).max()
 }
 
 /// Returns whether the task is running or about to run on a reachable node.

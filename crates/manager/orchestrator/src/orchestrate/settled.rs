@@ -23,6 +23,7 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
     {
         return false;
     }
+
     let mut slots = Vec::new();
     for task in pass.tasks_of_service(&service.id) {
         if !is_stable(pass, service, task) {
@@ -30,6 +31,7 @@ pub(crate) fn is_settled(pass: &Pass<'_>, service: &Service) -> bool {
         }
         slots.push(task.slot);
     }
+
     let count = slots.len();
     slots.sort_unstable();
     slots.dedup();
@@ -48,11 +50,14 @@ fn is_stable(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
 
 /// Returns whether the change is only normal progress toward the running state.
 pub(crate) fn is_normal_progress(old: &Task, new: &Task) -> bool {
-    let is_awaiting = |task: &Task| task.status.as_ref().is_some_and(|s| s.awaiting_volumes);
     old.occupies_node()
         && new.occupies_node()
-        && is_awaiting(old) == is_awaiting(new)
+        && awaits_volumes(old) == awaits_volumes(new)
         && eq_ignoring_status(old, new)
+}
+
+fn awaits_volumes(task: &Task) -> bool {
+    task.status.as_ref().is_some_and(|status| status.awaiting_volumes)
 }
 
 /// Compares all fields except the node-reported status. The destructuring is exhaustive so that new fields cannot be missed.
@@ -90,22 +95,28 @@ fn eq_ignoring_status(old: &Task, new: &Task) -> bool {
         wakeable,
         canary,
     } = new;
+
     *id == old.id
         && *desired_state == old.desired_state
         && *node_id == old.node_id
         && *service_id == old.service_id
-        && (*spec_version, *slot, *job_iteration) == (old.spec_version, old.slot, old.job_iteration)
-        && (*restart_count, *consecutive_failures) == (old.restart_count, old.consecutive_failures)
+        && *spec_version == old.spec_version
+        && *slot == old.slot
+        && *job_iteration == old.job_iteration
+        && *restart_count == old.restart_count
+        && *consecutive_failures == old.consecutive_failures
         && *eviction_reason == old.eviction_reason
         && *image_access == old.image_access
         && *mount_image_access == old.mount_image_access
         && *stop_first_reason == old.stop_first_reason
         && *scheduled_stop_first == old.scheduled_stop_first
-        && (*userns, *docker_socket) == (old.userns, old.docker_socket)
+        && *userns == old.userns
+        && *docker_socket == old.docker_socket
         && *dns_scoped == old.dns_scoped
         && *volumes == old.volumes
         && *depends_on == old.depends_on
-        && (route_ports, *wakeable) == (&old.route_ports, old.wakeable)
+        && *route_ports == old.route_ports
+        && *wakeable == old.wakeable
         && *canary == old.canary
         && *networks == old.networks
         && *endpoint == old.endpoint

@@ -56,13 +56,13 @@ struct RollingUpdate<'s> {
 
 /// Sets the current spec version on tasks that already match the current spec, so that they are reported as up to date.
 pub(crate) fn adopt_matching_tasks(pass: &mut Pass<'_>, service: &Service) {
-    let has_old_version = |t: &&Task| t.should_run() && t.spec_version != service.spec_version;
     let adopted: Vec<String> = pass
         .tasks_of_service(&service.id)
-        .filter(has_old_version)
+        .filter(|t| t.should_run() && t.spec_version != service.spec_version)
         .filter(|t| matches_spec(pass, service, t))
         .map(|t| t.id.clone())
         .collect();
+
     for id in adopted {
         pass.edit_task(&id, |t| {
             t.spec_version = service.spec_version;
@@ -79,23 +79,20 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
         UpdateState::UpdatePaused | UpdateState::RollbackPaused => return,
         UpdateState::Updating | UpdateState::RollbackStarted => {}
         UpdateState::UpdateNone | UpdateState::UpdateCompleted | UpdateState::RollbackCompleted => {
-            // Fast path: all tasks are up to date.
-            if pass.tasks_of_service(&service.id).all(|t| matches_spec(pass, service, t))
-                || !slot_updates(pass, service, pass.view.version())
-                    .iter()
-                    .any(|s| s.needs_update || !s.old_tasks.is_empty())
-            {
+            if !has_outdated_slots(pass, service) {
                 return;
             }
             mark_started(pass, service);
         }
     }
+
     let Some(service) = pass.service(&service.id).cloned() else { return };
     let wait_reason = depends_on::wait_reason(pass, &service);
     set_progress_message(pass, &service, wait_reason.as_deref());
     if wait_reason.is_some() {
         return;
     }
+
     let Some(service) = pass.service(&service.id).cloned() else { return };
     let update = RollingUpdate::new(&service, pass.now);
     if let Some(last_serving) = update.advance(pass, wakeup) {
@@ -107,6 +104,16 @@ pub(crate) fn advance_update(pass: &mut Pass<'_>, service: &Service, wakeup: &mu
     }
 }
 
+fn has_outdated_slots(pass: &Pass<'_>, service: &Service) -> bool {
+    // Usually all tasks are up to date, and grouping them by slot can be skipped.
+    if pass.tasks_of_service(&service.id).all(|task| matches_spec(pass, service, task)) {
+        return false;
+    }
+
+    let slots = slot_updates(pass, service, pass.view.version());
+    slots.iter().any(|slot| slot.needs_update || !slot.old_tasks.is_empty())
+}
+
 /// Returns the number of additional slots in which a new task can start while the old one is running. This limit is
 /// needed because many pending tasks may be scheduled simultaneously.
 pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize {
@@ -114,19 +121,15 @@ pub(crate) fn start_first_capacity(pass: &Pass<'_>, service: &Service) -> usize 
     if !matches!(status.state(), UpdateState::Updating | UpdateState::RollbackStarted) {
         return usize::MAX;
     }
+
     let update = RollingUpdate::new(service, pass.now);
-    let has_started = |slot: &SlotUpdate| match update.phase(pass, slot) {
-        SlotPhase::DelayedUntil(_) => true,
-        // A slot without an old task, such as a newly added slot, replaces no task.
-        SlotPhase::InProgress => {
-            // A new task that was stopped by a node failure or drain has not started the slot's update.
-            let is_started = |t: &Task| t.should_run() && t.desired_state() > TaskState::Ready;
-            !slot.old_tasks.is_empty() && slot.created_tasks.iter().any(is_started)
-        }
-        SlotPhase::Idle | SlotPhase::Pending => false,
-    };
     let slots = slot_updates(pass, service, status.started_index);
-    update.parallelism().saturating_sub(slots.iter().filter(|slot| has_started(slot)).count())
+    let started = slots.iter().filter(|slot| match update.phase(pass, slot) {
+        SlotPhase::DelayedUntil(_) => true,
+        SlotPhase::InProgress => slot.is_overlapping(),
+        SlotPhase::Idle | SlotPhase::Pending => false,
+    });
+    update.parallelism().saturating_sub(started.count())
 }
 
 impl<'s> RollingUpdate<'s> {
@@ -151,49 +154,52 @@ impl<'s> RollingUpdate<'s> {
     fn advance(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) -> Option<String> {
         let started_index = self.service.update_status.as_ref().map_or(0, |s| s.started_index);
         let slots = slot_updates(pass, self.service, started_index);
+
         if let Some(failed) = self.check_failure_ratio(&slots) {
             self.roll_back_or_pause(pass, &failed);
             return None;
         }
+
         let phases: Vec<SlotPhase> = slots.iter().map(|slot| self.phase(pass, slot)).collect();
         for phase in &phases {
             if let SlotPhase::DelayedUntil(time) = phase {
                 wakeup.request_at(*time);
             }
         }
-        let remaining_parallelism = |matches: &dyn Fn(&SlotUpdate, SlotPhase) -> bool| {
-            let count =
-                slots.iter().zip(&phases).filter(|(slot, phase)| matches(slot, **phase)).count();
-            self.parallelism().saturating_sub(count)
-        };
-        let stop_first_capacity = remaining_parallelism(&|slot, phase| {
-            slot.old_tasks.is_empty() && phase.is_in_progress()
-        });
+
+        // A slot that is in progress without an old task has been stopped and is not serving yet.
+        let stopped_count = slots
+            .iter()
+            .zip(&phases)
+            .filter(|(slot, phase)| slot.old_tasks.is_empty() && phase.is_in_progress())
+            .count();
+        let stop_first_capacity = self.parallelism().saturating_sub(stopped_count);
         let last_serving =
             self.stop_replaced_tasks(pass, slots.iter().zip(&phases), stop_first_capacity);
-        let (abandoned, mut dirty): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
-            slots.iter().filter(|s| s.needs_update).partition(|s| s.is_abandoned());
-        // Update slots with earlier failures last, so that they do not block the rest. Among equals, update non-running
-        // slots first.
-        let failures =
-            |s: &SlotUpdate| s.created_tasks.iter().filter(|t| self_terminated(t)).count();
-        let is_running =
-            |s: &SlotUpdate| s.old_tasks.iter().any(|t| t.state() == TaskState::Running);
-        dirty.sort_by_key(|s| (failures(s), is_running(s)));
-        for slot in dirty.iter().take(remaining_parallelism(&|_, phase| phase.is_in_progress())) {
+
+        // Update slots with earlier failures last, so that they do not block the rest. Among
+        // equals, update non-running slots first.
+        let (abandoned, mut outdated): (Vec<&SlotUpdate>, Vec<&SlotUpdate>) =
+            slots.iter().filter(|slot| slot.needs_update).partition(|slot| slot.is_abandoned());
+        outdated.sort_by_key(|slot| (slot.failure_count(), slot.is_old_task_running()));
+        let in_progress_count = phases.iter().filter(|phase| phase.is_in_progress()).count();
+        for slot in outdated.iter().take(self.parallelism().saturating_sub(in_progress_count)) {
             self.start_slot_update(pass, slot, wakeup);
         }
-        let is_done = |(slot, phase): (&SlotUpdate, &SlotPhase)| {
-            // The delay separates batches, so only the monitor period follows the last one.
-            matches!(phase, SlotPhase::Idle | SlotPhase::DelayedUntil(_))
-                && (slot.old_tasks.is_empty() || slot.is_abandoned())
-        };
-        if dirty.is_empty() && slots.iter().zip(&phases).all(is_done) {
+
+        // The delay separates batches, so only the monitor period follows the last one.
+        let is_done = outdated.is_empty()
+            && slots.iter().zip(&phases).all(|(slot, phase)| {
+                matches!(phase, SlotPhase::Idle | SlotPhase::DelayedUntil(_))
+                    && (slot.old_tasks.is_empty() || slot.is_abandoned())
+            });
+        if is_done {
             match abandoned.iter().flat_map(|slot| &slot.created_tasks).next_back() {
                 Some(failed) => self.pause(pass, &failed.slot_name()),
                 None => self.finish(pass, &slots, wakeup),
             }
         }
+
         last_serving
     }
 
@@ -209,26 +215,43 @@ impl<'s> RollingUpdate<'s> {
         let mut availability =
             AvailabilityGuard::for_service(pass, self.service, Some(&self.config));
         let mut last_serving = None;
+
         for (slot, phase) in slots.filter(|(slot, _)| !slot.old_tasks.is_empty()) {
-            let is_running = slot.new_tasks.iter().any(|t| t.state() == TaskState::Running);
-            let is_ready = |t: &Task| is_prepared(pass, t) && is_stop_first(self.service, t);
-            // Avoid a deadlock when two services swap host ports or addresses and each waits for the other's old task.
-            let is_obsolete =
-                |t: &Task| self.has_obsolete_host_port(t) || has_obsolete_address(self.service, t);
-            let frees_ports =
-                *phase == SlotPhase::Pending && slot.old_tasks.iter().any(is_obsolete);
-            let should_stop_first =
-                (frees_ports || slot.new_tasks.iter().any(is_ready)) && stop_first_capacity > 0;
-            if !is_running && should_stop_first && !availability.try_stop(&slot.slot) {
-                last_serving = last_serving.or_else(|| slot.old_tasks.last().map(Task::slot_name));
-            } else if is_running || should_stop_first {
-                stop_first_capacity = stop_first_capacity.saturating_sub(usize::from(!is_running));
-                slot.old_tasks
-                    .iter()
-                    .for_each(|t| pass.raise_desired_state(&t.id, TaskState::Shutdown));
+            let is_replaced = slot.new_tasks.iter().any(|task| task.state() == TaskState::Running);
+            if !is_replaced {
+                if stop_first_capacity == 0 || !self.must_stop_first(pass, slot, *phase) {
+                    continue;
+                }
+                if !availability.try_stop(&slot.slot) {
+                    last_serving =
+                        last_serving.or_else(|| slot.old_tasks.last().map(Task::slot_name));
+                    continue;
+                }
+                stop_first_capacity -= 1;
+            }
+
+            for task in &slot.old_tasks {
+                pass.raise_desired_state(&task.id, TaskState::Shutdown);
             }
         }
+
         last_serving
+    }
+
+    /// Returns whether the slot's new task cannot make progress until the old one has stopped.
+    fn must_stop_first(&self, pass: &Pass<'_>, slot: &SlotUpdate, phase: SlotPhase) -> bool {
+        // If two services swap host ports or addresses, neither new task can be scheduled while
+        // the other service's old task is running. Stopping the old tasks ends the deadlock.
+        let holds_obsolete_resource = phase == SlotPhase::Pending
+            && slot.old_tasks.iter().any(|task| {
+                self.has_obsolete_host_port(task) || has_obsolete_address(self.service, task)
+            });
+
+        holds_obsolete_resource
+            || slot
+                .new_tasks
+                .iter()
+                .any(|task| is_prepared(pass, task) && is_stop_first(self.service, task))
     }
 
     /// Returns whether the task holds a host port that the service no longer publishes.
@@ -242,11 +265,13 @@ impl<'s> RollingUpdate<'s> {
     /// Returns the slot's update progress.
     fn phase(&self, pass: &Pass<'_>, slot: &SlotUpdate) -> SlotPhase {
         // Skip tasks stopped for external reasons, such as a node failure. They do not indicate whether the new spec works.
-        let was_stopped = |t: &&Task| !t.should_run() && !self_terminated(t);
-        let Some(first) = slot.created_tasks.iter().find(|t| !was_stopped(t)) else {
+        let Some(first) =
+            slot.created_tasks.iter().find(|task| task.should_run() || self_terminated(task))
+        else {
             return SlotPhase::Idle;
         };
         let is_replacement = slot.created_tasks.first().is_some_and(|t| t.id != first.id);
+
         let delay_starts_at = match first.state() {
             TaskState::Running => running_since(first),
             state if state > TaskState::Running => status_time(first),
@@ -254,15 +279,16 @@ impl<'s> RollingUpdate<'s> {
             _ if is_replacement && task_availability(pass, first) != SlotAvailability::Starting => {
                 return SlotPhase::Idle;
             }
-            _ if !matches!(NodeCondition::for_task(pass, first), NodeCondition::Healthy) => {
+            _ if NodeCondition::for_task(pass, first) != NodeCondition::Healthy => {
                 return SlotPhase::Idle;
             }
             // An unschedulable task does not block other slots either, as long as the old task keeps running.
             TaskState::Pending if !slot.old_tasks.is_empty() => return SlotPhase::Pending,
             _ => return SlotPhase::InProgress,
         };
-        let until = delay_starts_at
-            .saturating_add(nanos(to_std_or(self.config.delay.as_ref(), Duration::ZERO)));
+
+        let delay = to_std_or(self.config.delay.as_ref(), Duration::ZERO);
+        let until = delay_starts_at.saturating_add(nanos(delay));
         if until > pass.now { SlotPhase::DelayedUntil(until) } else { SlotPhase::Idle }
     }
 

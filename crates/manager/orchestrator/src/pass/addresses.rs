@@ -38,6 +38,7 @@ impl AddressOwner for Task {
         let vips = self.endpoint.iter().flat_map(|e| &e.virtual_ips);
         let configs = self.spec.iter().flat_map(|spec| &spec.networks);
         let ipv6 = configs.filter(|c| !c.ipv6_address.is_empty() && self.occupies_node());
+
         let all = attached
             .chain(vips.map(|vip| (&vip.network_id, &vip.address)))
             .chain(ipv6.map(|config| (&config.target, &config.ipv6_address)));
@@ -48,12 +49,10 @@ impl AddressOwner for Task {
 impl AddressOwner for Node {
     fn addresses(&self) -> impl Iterator<Item = AddressUse<'_>> {
         let attached = self.attachments.iter().map(|a| (&a.network_id, &a.address));
-        let all = attached.chain(
-            self.container_attachments
-                .iter()
-                .map(|container| (&container.network_id, &container.address)),
-        );
-        all.map(|(network, address)| (network.as_str(), address.as_str(), true))
+        let containers = self.container_attachments.iter().map(|a| (&a.network_id, &a.address));
+        attached
+            .chain(containers)
+            .map(|(network, address)| (network.as_str(), address.as_str(), true))
     }
 }
 
@@ -78,6 +77,7 @@ impl AddressIndex {
         {
             return;
         }
+
         for (owner, delta) in [(old, -1), (new, 1)] {
             for (network, address, live) in owner.into_iter().flat_map(AddressOwner::addresses) {
                 let Ok(address) = address.parse::<IpAddr>() else { continue };
@@ -87,6 +87,7 @@ impl AddressIndex {
                     IpAddr::V4(ip) => adjust_count(&mut refs.released, ip.to_bits(), delta),
                     IpAddr::V6(ip) => adjust_count(&mut refs.static_ipv6, ip, delta),
                 }
+
                 if refs.in_use.is_empty() && refs.released.is_empty() && refs.static_ipv6.is_empty()
                 {
                     self.0.remove(network);

@@ -35,19 +35,23 @@ impl Backlog {
             self.nodes = requeue(nodes.collect(), &self.nodes);
             self.remaining_batches = view.count::<Task>() / TASKS_PER_BATCH + 1;
         }
+
         if !scope.full {
             return;
         }
+
         self.services = requeue(service_ids(view), &self.services);
         scope.full = false;
         scope.allocate_networks = true;
         scope.all_volumes = true;
         scope.retry_waiting = true;
+
         let changed = std::mem::take(&mut scope.changed_nodes);
         for node_id in changed {
             scope.services.extend(view.tasks_by_node(&node_id).map(|t| t.service_id.clone()));
             scope.nodes_to_enforce.insert(node_id);
         }
+
         let global = view.all::<Service>().filter(|service| service.is_global());
         scope.services.extend(global.map(|service| service.id.clone()));
     }
@@ -57,13 +61,17 @@ impl Backlog {
         if self.remaining_batches == 0 {
             return;
         }
-        let take_share = |all: &mut Vec<String>| {
-            all.split_off(all.len() - all.len().div_ceil(self.remaining_batches))
-        };
-        scope.services.extend(take_share(&mut self.services));
-        scope.nodes_to_enforce.extend(take_share(&mut self.nodes));
+
+        scope.services.extend(take_share(&mut self.services, self.remaining_batches));
+        scope.nodes_to_enforce.extend(take_share(&mut self.nodes, self.remaining_batches));
         self.remaining_batches -= 1;
     }
+}
+
+/// Removes one of `batches` equal shares from the back of `queue`, rounding up.
+fn take_share(queue: &mut Vec<String>, batches: usize) -> Vec<String> {
+    let share = queue.len().div_ceil(batches);
+    queue.split_off(queue.len() - share)
 }
 
 /// Returns `all` as a reversed queue in which the `pending` entries are consumed first. This prevents starvation when

@@ -57,25 +57,37 @@ impl PassCache {
     pub(crate) fn update(&mut self, view: &View) {
         let previous = std::mem::replace(&mut self.view, view.clone());
         let cluster = self.scheduler_view.get_mut();
+
         for (old, new) in view.changes_since::<Task>(&previous) {
             cluster.apply_task_change(old, new);
             self.volumes.replace_task(old, new);
             self.addresses.replace(old, new);
         }
+
         for (old, new) in view.changes_since::<Node>(&previous) {
-            match new {
-                Some(node) => cluster.put_node(node.clone()),
-                None => old.iter().for_each(|node| cluster.remove_node(&node.id)),
+            match (old, new) {
+                (_, Some(node)) => {
+                    cluster.put_node(node.clone());
+                    self.node_conditions.insert(node.id.clone(), NodeCondition::for_node(node));
+                }
+                (Some(removed), None) => {
+                    cluster.remove_node(&removed.id);
+                    self.node_conditions.remove(&removed.id);
+                }
+                (None, None) => {}
             }
-            old.iter().for_each(|node| _ = self.node_conditions.remove(&node.id));
-            self.node_conditions.extend(new.map(|n| (n.id.clone(), NodeCondition::for_node(n))));
+
+            // The scheduler view has ignored the tasks of a node that it did not know.
             if let (None, Some(node)) = (old, new) {
-                // Tasks that reference a new node were not indexed before.
-                view.tasks_by_node(&node.id).for_each(|task| cluster.put_task(task));
+                for task in view.tasks_by_node(&node.id) {
+                    cluster.put_task(task);
+                }
             }
+
             self.addresses.replace(old, new);
             self.volumes.replace_node(old, new);
         }
+
         for (old, new) in view.changes_since::<Volume>(&previous) {
             self.volumes.replace_volume(old, new);
         }

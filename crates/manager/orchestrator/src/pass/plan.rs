@@ -8,6 +8,7 @@ use swarm_raft_store::{StoreError, Transaction, View};
 
 use super::Pass;
 use crate::budget::CommitBudget;
+use crate::slot::bound_copy::replacing_operation;
 
 /// Changes computed by a reconciliation pass.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -59,19 +60,25 @@ impl Plan {
             removed_volume_ids: pass.volumes.removed_ids,
             ..Plan::default()
         };
-        // If the plan is truncated, a service must not be recorded as having restarted dependents that were not written.
+
+        // Write services with a new spec version first. If the plan is truncated, a service must not
+        // be recorded as having restarted dependents that were not written.
         plan.services.sort_by_key(|service| {
             let stored = view.get::<Service>(&service.id);
             stored.is_some_and(|stored| stored.spec_version == service.spec_version)
         });
+
         let mut tasks: Vec<(String, Option<Box<Task>>)> = pass.tasks.into_iter().collect();
         tasks.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         plan.created_tasks.reserve(tasks.len());
         for (id, task) in tasks {
             plan.add_task(view, id, task.map(|task| *task));
         }
-        let is_stopped = |task: &mut Task| pass.volumes.stopped_task_ids.contains(&task.id);
-        plan.stopped_tasks = plan.updated_tasks.extract_if(.., is_stopped).collect();
+
+        plan.stopped_tasks = plan
+            .updated_tasks
+            .extract_if(.., |task| pass.volumes.stopped_task_ids.contains(&task.id))
+            .collect();
         plan
     }
 
@@ -107,31 +114,35 @@ impl Plan {
     /// restart policy might not create. Each task is written atomically.
     pub fn apply(&mut self, tx: &mut Transaction) -> Result<bool, StoreError> {
         let mut budget = CommitBudget::new();
-        let mut fits = |size: usize| budget.try_reserve(size);
+
         for network in self.networks.drain(..) {
-            if !fits(network.encoded_len()) {
+            if !budget.try_reserve(network.encoded_len()) {
                 return Ok(false);
             }
             tx.update(network)?;
         }
+
         for node in self.nodes.drain(..) {
-            if !fits(node.encoded_len()) {
+            if !budget.try_reserve(node.encoded_len()) {
                 return Ok(false);
             }
             tx.update(node)?;
         }
+
         for id in self.released_networks.drain(..) {
-            if !fits(id.len() * 2) {
+            if !budget.try_reserve(removal_size(&id)) {
                 return Ok(false);
             }
             tx.remove::<Network>(&id)?;
         }
+
         for service in self.services.drain(..) {
-            if !fits(service.encoded_len()) {
+            if !budget.try_reserve(service.encoded_len()) {
                 return Ok(false);
             }
             tx.update(service)?;
         }
+
         Ok(self.apply_volumes(tx, &mut budget)? && self.apply_tasks(tx, &mut budget)?)
     }
 
@@ -148,8 +159,9 @@ impl Plan {
                 if volume.meta.is_some() { tx.update(volume)? } else { tx.create(volume)? }
             }
         }
+
         for id in self.removed_volume_ids.drain(..) {
-            if !budget.try_reserve(id.len() * 2) {
+            if !budget.try_reserve(removal_size(&id)) {
                 return Ok(false);
             }
             tx.remove::<Volume>(&id)?;
@@ -162,33 +174,41 @@ impl Plan {
         tx: &mut Transaction,
         budget: &mut CommitBudget,
     ) -> Result<bool, StoreError> {
-        let mut fits = |size: usize| budget.try_reserve(size);
         for id in self.removed_task_ids.drain(..) {
-            if !fits(id.len() * 2) {
+            if !budget.try_reserve(removal_size(&id)) {
                 return Ok(false);
             }
             tx.remove::<Task>(&id)?;
         }
+
         for task in self.updated_tasks.drain(..) {
-            if !fits(task.encoded_len()) {
+            if !budget.try_reserve(task.encoded_len()) {
                 return Ok(false);
             }
             tx.update(task)?;
         }
+
         for task in self.created_tasks.drain(..) {
-            if !fits(task.encoded_len()) {
+            if !budget.try_reserve(task.encoded_len()) {
                 return Ok(false);
             }
             tx.create(task)?;
         }
+
         for task in self.stopped_tasks.drain(..) {
-            if !fits(task.encoded_len()) {
+            if !budget.try_reserve(task.encoded_len()) {
                 return Ok(false);
             }
             tx.update(task)?;
         }
+
         Ok(true)
     }
+}
+
+/// Estimates the number of bytes that the removal of an object adds to a commit.
+fn removal_size(id: &str) -> usize {
+    id.len() * 2
 }
 
 /// Groups the changed volumes by the move or restore that they take part in or start.
@@ -196,13 +216,14 @@ fn group_by_operation(view: &View, volumes: BTreeMap<String, Volume>) -> Vec<Vec
     let mut groups: BTreeMap<String, Vec<Volume>> = BTreeMap::new();
     for (id, volume) in volumes {
         let stored = view.get_including_deleted::<Volume>(&id);
-        if stored != Some(&volume) {
-            let operations = [stored.and_then(|v| v.operation.as_ref()), volume.operation.as_ref()];
-            let operation =
-                operations.into_iter().flatten().find(|op| op.kind().creates_generation());
-            let key = operation.map_or(id, |operation| operation.id.clone());
-            groups.entry(key).or_default().push(volume);
+        if stored == Some(&volume) {
+            continue;
         }
+
+        // The stored version has the operation that this pass ends, the new version one it starts.
+        let operation = stored.and_then(replacing_operation).or(replacing_operation(&volume));
+        let key = operation.map_or(id, |operation| operation.id.clone());
+        groups.entry(key).or_default().push(volume);
     }
     groups.into_values().collect()
 }

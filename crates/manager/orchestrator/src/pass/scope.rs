@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swarm_api::{
-    Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeOperation,
+    Cluster, LocalVolume, Network, Node, NodeDescription, Service, Task, Volume, VolumeStage,
 };
 use swarm_raft_store::{Action, Change, View};
 use swarm_spec::volume::claim;
@@ -49,26 +49,12 @@ impl Scope {
             self.retry_waiting |= change.action != Action::Created;
             self.all_volumes |= may_lift_constraints(change.action, service, change.old());
         } else if let Some(node) = change.object::<Node>() {
-            // A route change may free subnets.
-            let routes_changed = change.old().is_some_and(|old| routes(old) != routes(node));
-            self.allocate_networks |= routes_changed;
-            self.retry_waiting |= routes_changed;
-            if change
-                .old()
-                .is_some_and(|old: &Node| old.container_attachments != node.container_attachments)
-            {
-                // The node may release addresses that pending tasks can use.
-                self.nodes.insert(node.id.clone());
-                self.retry_waiting = true;
-            }
-            self.add_inventory_change(node, change.old());
-            if change.action != Action::Updated || affects_scheduling(node, change.old()) {
-                self.full = true;
-                self.changed_nodes.insert(node.id.clone());
-            }
+            self.add_node_change(change.action, node, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
-            let settings = |c: &Cluster| (c.spec.clone(), c.default_addr_pool.clone());
-            self.full |= change.old().map(settings) != Some(settings(cluster));
+            let is_unchanged = change.old().is_some_and(|old: &Cluster| {
+                old.spec == cluster.spec && old.default_addr_pool == cluster.default_addr_pool
+            });
+            self.full |= !is_unchanged;
         } else if let Some(volume) = change.object::<Volume>() {
             if change.action != Action::Updated || affects_tasks(volume, change.old()) {
                 self.add_volume(&volume.id);
@@ -79,6 +65,29 @@ impl Scope {
         }
     }
 
+    fn add_node_change(&mut self, action: Action, node: &Node, old: Option<&Node>) {
+        if let Some(old) = old {
+            // A route change may free subnets.
+            if routes(old) != routes(node) {
+                self.allocate_networks = true;
+                self.retry_waiting = true;
+            }
+
+            // The node may release addresses that pending tasks can use.
+            if old.container_attachments != node.container_attachments {
+                self.nodes.insert(node.id.clone());
+                self.retry_waiting = true;
+            }
+
+            self.add_inventory_change(node, old);
+        }
+
+        if action != Action::Updated || affects_scheduling(node, old) {
+            self.full = true;
+            self.changed_nodes.insert(node.id.clone());
+        }
+    }
+
     /// Adds a volume, and the pending tasks, which may be waiting for it.
     pub(crate) fn add_volume(&mut self, id: &str) {
         self.volumes.insert(id.to_owned());
@@ -86,21 +95,29 @@ impl Scope {
     }
 
     /// Adds the volumes whose copies appeared on or disappeared from the node. Changes in size are ignored.
-    fn add_inventory_change(&mut self, node: &Node, old: Option<&Node>) {
+    fn add_inventory_change(&mut self, node: &Node, old: &Node) {
         fn identity(local: &LocalVolume) -> (&str, &str, u64, bool) {
             (&local.volume_id, &local.name, local.generation, local.external)
         }
-        let Some(old) = old.filter(|old| old.volumes != node.volumes) else { return };
-        let [old, new] =
-            [old, node].map(|n| n.volumes.iter().map(identity).collect::<BTreeSet<_>>());
-        for (volume_id, ..) in old.symmetric_difference(&new) {
+
+        if old.volumes == node.volumes {
+            return;
+        }
+
+        let before: BTreeSet<_> = old.volumes.iter().map(identity).collect();
+        let after: BTreeSet<_> = node.volumes.iter().map(identity).collect();
+        for &(volume_id, ..) in before.symmetric_difference(&after) {
             self.retry_waiting = true;
-            self.volumes.extend((!volume_id.is_empty()).then(|| (*volume_id).to_owned()));
+            // An unmanaged volume has no ID.
+            if !volume_id.is_empty() {
+                self.volumes.insert(volume_id.to_owned());
+            }
         }
     }
 
     fn add_task_change(&mut self, action: Action, task: &Task, old: Option<&Task>) {
         self.services.insert(task.service_id.clone());
+
         let detached = old.is_some_and(|o| o.networks.len() > task.networks.len());
         let frees_resources = action == Action::Removed
             || detached
@@ -153,13 +170,20 @@ fn may_lift_constraints(action: Action, service: &Service, old: Option<&Service>
 /// Returns whether a volume change can affect reconciliation. Sizes, byte counts and backup schedules are ignored.
 fn affects_tasks(volume: &Volume, old: Option<&Volume>) -> bool {
     let Some(old) = old else { return true };
-    let step = |op: &VolumeOperation| (op.id.clone(), op.phase, op.stage());
-    let state =
-        |v: &Volume| (v.generation, v.condition, v.pending_delete, v.operation.as_ref().map(step));
-    state(volume) != state(old)
+
+    volume.generation != old.generation
+        || volume.condition != old.condition
+        || volume.pending_delete != old.pending_delete
+        || operation_step(volume) != operation_step(old)
         || volume.node_id != old.node_id
         || volume.retained != old.retained
         || volume.bound_services != old.bound_services
+}
+
+/// Returns the ID, phase and stage of the operation in progress.
+fn operation_step(volume: &Volume) -> Option<(&str, i32, VolumeStage)> {
+    let operation = volume.operation.as_ref()?;
+    Some((&operation.id, operation.phase, operation.stage()))
 }
 
 fn routes(node: &Node) -> &[String] {
@@ -168,11 +192,10 @@ fn routes(node: &Node) -> &[String] {
 
 /// Returns the node's description without host routes, host ports and the firewall report.
 fn scheduling_description(node: &Node) -> Option<NodeDescription> {
-    let (host_routes, host_ports, host_udp_ports) = (Vec::new(), Vec::new(), Vec::new());
     Some(NodeDescription {
-        host_routes,
-        host_ports,
-        host_udp_ports,
+        host_routes: Vec::new(),
+        host_ports: Vec::new(),
+        host_udp_ports: Vec::new(),
         firewall_blocks: Vec::new(),
         http_proxy_error: String::new(),
         ..node.description.clone()?
@@ -182,12 +205,16 @@ fn scheduling_description(node: &Node) -> Option<NodeDescription> {
 /// Returns whether a node change can affect reconciliation. Fields written by the manager itself are ignored.
 fn affects_scheduling(node: &Node, old: Option<&Node>) -> bool {
     let Some(old) = old else { return true };
-    let state = |n: &Node| n.status.as_ref().map(|s| (s.state, s.addr.clone()));
-    let is_disk_full = |n: &Node| n.full_disk().is_some();
+    let description_changed = node.description != old.description
+        && scheduling_description(node) != scheduling_description(old);
+
     node.spec != old.spec
-        || (node.description != old.description
-            && scheduling_description(node) != scheduling_description(old))
+        || description_changed
         || node.role != old.role
-        || state(node) != state(old)
-        || is_disk_full(node) != is_disk_full(old)
+        || state_and_address(node) != state_and_address(old)
+        || node.full_disk().is_some() != old.full_disk().is_some()
+}
+
+fn state_and_address(node: &Node) -> Option<(i32, &str)> {
+    node.status.as_ref().map(|status| (status.state, status.addr.as_str()))
 }

@@ -47,6 +47,7 @@ impl VolumeIndex {
     }
 }
 
+/// Adds `value` to the set of `key`, or removes it. Empty sets are not kept.
 fn set_entry(map: &mut MultiMap, key: &str, value: &str, is_present: bool) {
     if is_present {
         map.entry(key.to_owned()).or_default().insert(value.to_owned());

@@ -54,29 +54,31 @@ impl Controller for Balancer {
 }
 
 async fn rebalance_once(store: &Store, clock: &Clock) -> Result<usize, StoreError> {
-    let (view, now) = (store.view(), clock.now_nanos());
+    let view = store.view();
+    let now = clock.now_nanos();
     if !is_due(&view, now) {
         return Ok(0);
     }
-    let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, LIMITS));
-    let join_error = |error| StoreError::Rejected(format!("failed to plan rebalancing: {error}"));
-    let moves = moves.await.map_err(join_error)?;
+
+    let moves = tokio::task::spawn_blocking(move || plan_relocations(&view, now, LIMITS))
+        .await
+        .map_err(|error| StoreError::Rejected(format!("failed to plan rebalancing: {error}")))?;
     if moves.is_empty() { Ok(0) } else { store.transact(now, |tx| relocate(tx, &moves)).await }
 }
 
 /// Returns whether rebalancing is enabled, all nodes are stable and no task is being moved.
 fn is_due(view: &View, now: i64) -> bool {
     let enabled = view.cluster().and_then(|c| c.spec.as_ref()).is_some_and(|s| s.auto_rebalance);
-    let is_stable = |node: &Node| {
-        let since = node.status.as_ref().and_then(|s| s.since.as_ref());
-        since
-            .is_none_or(|since| now.saturating_sub(to_nanos(since)) >= nanos(NODE_STABILITY_PERIOD))
-    };
     enabled
-        && view.all::<Node>().all(is_stable)
+        && view.all::<Node>().all(|node| is_stable(node, now))
         && view
             .tasks_by_desired_state(TaskState::Running)
             .all(|t: &Task| t.eviction_reason.is_empty())
+}
+
+fn is_stable(node: &Node, now: i64) -> bool {
+    let since = node.status.as_ref().and_then(|status| status.since.as_ref());
+    since.is_none_or(|since| now.saturating_sub(to_nanos(since)) >= nanos(NODE_STABILITY_PERIOD))
 }
 
 #[cfg(test)]

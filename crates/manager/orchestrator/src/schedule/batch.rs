@@ -20,16 +20,21 @@ pub(super) fn split_by_priority(pass: &Pass<'_>, pending: PendingTasks) -> Vec<P
         let mut priority = service.priority();
         if has_named_mounts(&tasks) {
             // A reader is bound only to an existing volume, so it must not precede the writer that creates the volume.
-            let names = tasks.iter().flat_map(|task| mounted_names(service, task));
-            priority =
-                names.filter_map(|name| creators.get(&name).copied()).fold(priority, i32::min);
+            for name in tasks.iter().flat_map(|task| mounted_names(service, task)) {
+                if let Some(&creator_priority) = creators.get(&name) {
+                    priority = priority.min(creator_priority);
+                }
+            }
             boundaries.insert(priority);
         }
         groups.push((priority, key, tasks));
     }
+
     let mut batches: BTreeMap<usize, PendingTasks> = BTreeMap::new();
     for (priority, key, tasks) in groups {
-        batches.entry(boundaries.range(priority..).count()).or_default().insert(key, tasks);
+        // A group belongs to the batch of the lowest boundary at or above its priority.
+        let batch = boundaries.range(priority..).count();
+        batches.entry(batch).or_default().insert(key, tasks);
     }
     batches.into_values().collect()
 }

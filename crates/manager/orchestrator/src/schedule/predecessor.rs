@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use swarm_api::{Task, TaskState, UpdateOrder};
 use swarm_scheduler::{Predecessor, TaskGroup};
 
-use crate::allocate::IpPools;
+use crate::allocate::{AllocationError, IpPools};
 use crate::pass::Pass;
 use crate::slot::node_condition::NodeCondition;
 use crate::slot::{Slot, update_order};
 
 /// Sets the predecessor of each replacement task in the group.
 pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>) {
-    let is_replacement =
-        |id: &str| pass.task(id).is_some_and(|t| t.desired_state() == TaskState::Ready);
-    if !group.tasks.iter().any(|task| is_replacement(task.task_id)) {
+    if !group.tasks.iter().any(|task| is_replacement(pass, task.task_id)) {
         return;
     }
+
     let Some(service) = pass.service(group.service_id) else { return };
     let may_overlap = update_order(service, service.update_config()) == UpdateOrder::StartFirst;
     let running = pass.tasks_of_service(group.service_id).filter(|t| is_active(pass, t));
     let by_slot: BTreeMap<Slot, &Task> = running.map(|task| (Slot::for_task(task), task)).collect();
-    for candidate in group.tasks.iter_mut().filter(|task| is_replacement(task.task_id)) {
+
+    for candidate in group.tasks.iter_mut().filter(|task| is_replacement(pass, task.task_id)) {
         let Some(task) = pass.task(candidate.task_id) else { continue };
         candidate.predecessor = by_slot.get(&Slot::for_task(task)).map(|old| Predecessor {
             task_id: &old.id,
@@ -30,6 +30,11 @@ pub(crate) fn set_predecessors<'d>(pass: &'d Pass<'_>, group: &mut TaskGroup<'d>
             may_overlap,
         });
     }
+}
+
+/// A replacement has the desired state `Ready` until it may start.
+fn is_replacement(pass: &Pass<'_>, task_id: &str) -> bool {
+    pass.task(task_id).is_some_and(|task| task.desired_state() == TaskState::Ready)
 }
 
 /// Returns whether the task is active on a healthy node.
@@ -45,21 +50,24 @@ pub(crate) fn reclaim_address(
     pass: &mut Pass<'_>,
     pools: &mut Option<IpPools>,
     task: &Task,
-    reason: String,
+    error: &AllocationError,
 ) -> String {
-    let Some(pools) = pools.as_mut().filter(|_| task.desired_state() == TaskState::Ready) else {
-        return reason;
-    };
+    let Some(pools) = pools else { return error.to_string() };
+    if task.desired_state() != TaskState::Ready {
+        return error.to_string();
+    }
+
     let slot = Slot::for_task(task);
     let predecessor = pass
         .tasks_of_service(&task.service_id)
         .filter(|t| t.id != task.id && Slot::for_task(t) == slot && is_active(pass, t))
         .find(|t| t.networks.iter().any(|n| pools.is_full(pass, &n.network_id)))
         .map(|t| t.id.clone());
-    let Some(predecessor) = predecessor else { return reason };
+    let Some(predecessor) = predecessor else { return error.to_string() };
+
     pass.raise_desired_state(&predecessor, TaskState::Shutdown);
     pass.edit_task(&task.id, |t| {
         "no free address for both tasks".clone_into(&mut t.stop_first_reason)
     });
-    format!("waiting for the previous task's address: {reason}")
+    format!("waiting for the previous task's address: {error}")
 }

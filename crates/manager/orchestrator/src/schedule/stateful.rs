@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::object::Stored;
-use swarm_api::{Node, NodeAvailability, Service, Task, TaskSpec, TaskState, Volume};
+use swarm_api::{Node, NodeAvailability, Service, Task, TaskState, Volume};
 use swarm_scheduler::{ClusterView, Decision, Outcome, TaskGroup, explain, schedule};
 use swarm_spec::volume::claim::{self, Claim};
 
@@ -28,8 +28,24 @@ pub(super) struct StatefulScheduler<'s> {
     pub(super) drivers: &'s BTreeMap<String, String>,
 }
 
-/// A scheduling outcome, and the move that it requires, with its cause.
-type Placement = (Outcome, Option<(VolumeGroup, String)>);
+/// A scheduling outcome, and the move that must start if the task is assigned.
+struct Placement {
+    outcome: Outcome,
+    required_move: Option<RequiredMove>,
+}
+
+impl Placement {
+    fn without_move(outcome: Outcome) -> Placement {
+        Placement { outcome, required_move: None }
+    }
+}
+
+/// Volumes that must follow a task to its node.
+struct RequiredMove {
+    volumes: VolumeGroup,
+    /// The reason that the task cannot run where the volumes are.
+    cause: String,
+}
 
 impl StatefulScheduler<'_> {
     /// Places or holds the tasks that depend on managed volumes, and removes them from `pending`. Returns the preemptions,
@@ -42,20 +58,30 @@ impl StatefulScheduler<'_> {
         let services = self.services;
         let mut queue: Vec<(&Service, Task)> = Vec::new();
         for task in pending.values().flatten() {
-            let has_mounts = |spec: &TaskSpec| claim::named_mounts(spec).next().is_some();
-            if task.spec.as_deref().is_some_and(has_mounts) {
-                queue.extend(services.get(&task.service_id).map(|service| (service, task.clone())));
+            if let Some(spec) = task.spec.as_deref()
+                && claim::named_mounts(spec).next().is_some()
+                && let Some(service) = services.get(&task.service_id)
+            {
+                queue.push((service, task.clone()));
             }
         }
-        // Writers create the volumes to which readers are bound, and replacements keep the place of their predecessors.
+
+        // Writers go first, because they create the volumes to which readers are bound. Within a
+        // priority, replacements go first, so that they keep the place of their predecessors.
         queue.sort_by_cached_key(|(service, task)| {
             let claims = task.spec.as_deref().map(|spec| claim::claims(service, spec, task.slot));
             let is_writer = claims.iter().flatten().any(Claim::is_stateful);
             (!is_writer, Reverse(service.priority()), task.desired_state() != TaskState::Ready)
         });
+
         let mut preemptions = Vec::new();
-        queue.retain(|(service, task)| self.place(pass, service, task, &mut preemptions));
-        let handled: BTreeSet<&str> = queue.iter().map(|(_, task)| task.id.as_str()).collect();
+        let mut handled = BTreeSet::new();
+        for (service, task) in &queue {
+            if self.place(pass, service, task, &mut preemptions) {
+                handled.insert(task.id.as_str());
+            }
+        }
+
         pending.retain(|_, tasks| {
             tasks.retain(|task| !handled.contains(task.id.as_str()));
             !tasks.is_empty()
@@ -75,11 +101,15 @@ impl StatefulScheduler<'_> {
             pass.set_observed_state(&task.id, TaskState::Pending, &reason);
             return true;
         }
+
         let Some(spec) = task.spec.as_deref() else { return false };
         let claims = managed_claims(pass, service, spec, task.slot);
         if claims.is_empty() {
             return false;
         }
+
+        // If a node already has data under the name of a new volume, the volume is created there,
+        // so that the task follows its data instead of starting empty on another node.
         for claim in &claims {
             if pass.volume_by_name(&claim.name).is_none()
                 && let Some(node) =
@@ -89,21 +119,29 @@ impl StatefulScheduler<'_> {
                 ensure_volume(pass, claim, &node_id);
             }
         }
+
         let restart = self.schedule_restart(pass, service, task, &claims);
         let is_restart = restart.is_some();
         let placement = restart.or_else(|| self.decide(pass, service, task, &claims));
-        let Some((outcome, required_move)) = placement else { return false };
+        let Some(Placement { outcome, required_move }) = placement else { return false };
+
         let decision = Decision { task_id: task.id.clone(), outcome };
         if matches!(decision.outcome, Outcome::Preempt(_)) {
             preemptions.push(decision);
-        } else if let Some(node_id) =
-            apply_decision(pass, self.pools, self.cluster, service, decision)
-        {
-            if let Some((group, cause)) = required_move {
-                let reason = format!("required by service {}: {cause}", service.name());
-                group.start_move(pass, &node_id, &reason);
-            }
-            claims.iter().for_each(|claim| bind_claim(pass, task, claim, &node_id, is_restart));
+            return true;
+        }
+        let Some(node_id) = apply_decision(pass, self.pools, self.cluster, service, decision)
+        else {
+            return true;
+        };
+
+        // The move starts first, so that the task is bound to the copies that it creates.
+        if let Some(RequiredMove { volumes, cause }) = required_move {
+            let reason = format!("required by service {}: {cause}", service.name());
+            volumes.start_move(pass, &node_id, &reason);
+        }
+        for claim in &claims {
+            bind_claim(pass, task, claim, &node_id, is_restart);
         }
         true
     }
@@ -120,13 +158,15 @@ impl StatefulScheduler<'_> {
         let volumes: Option<Vec<&Volume>> =
             claims.iter().map(|c| pass.volume_by_name(&c.name)).collect();
         let node_id = pending_restart_node(pass, task, &volumes?)?;
+
         let group = task_group(service, &[task], self.drivers)?;
         match self.schedule_on(pass, &group, Some(&node_id))? {
             Outcome::Unschedulable(_) => None,
-            outcome => Some((outcome, None)),
+            outcome => Some(Placement::without_move(outcome)),
         }
     }
 
+    /// Schedules the task on the node that its volumes require, or plans their move.
     fn decide(
         &mut self,
         pass: &Pass<'_>,
@@ -138,10 +178,12 @@ impl StatefulScheduler<'_> {
             claims.iter().filter_map(|c| pass.volume_by_name(&c.name)).collect();
         let mut group = task_group(service, &[task], self.drivers)?;
         predecessor::set_predecessors(pass, &mut group);
+
         if let Some(node_id) = resume_node(pass, service, task, &volumes) {
             let outcome = self.schedule_ignoring_availability(pass, &group, &node_id)?;
-            return Some((with_location(pass, &volumes, outcome), None));
+            return Some(Placement::without_move(with_location(pass, &volumes, outcome)));
         }
+
         let outcome = match find_site(pass, group.spec, &volumes) {
             Site::Anywhere => self.schedule_on(pass, &group, None)?,
             Site::Node(node_id) => {
@@ -152,9 +194,10 @@ impl StatefulScheduler<'_> {
                 return self.plan_move(pass, service, &group, &volumes, cause);
             }
         };
-        Some((outcome, None))
+        Some(Placement::without_move(outcome))
     }
 
+    /// Selects a new node for the volumes and all that share tasks with them, and schedules there.
     fn plan_move(
         &mut self,
         pass: &Pass<'_>,
@@ -165,8 +208,9 @@ impl StatefulScheduler<'_> {
     ) -> Option<Placement> {
         let connected = VolumeGroup::connected_to(pass, volumes);
         if let Some(reason) = connected.wait_reason(pass) {
-            return Some((Outcome::Unschedulable(reason), None));
+            return Some(Placement::without_move(Outcome::Unschedulable(reason)));
         }
+
         let fits = explain(self.cluster, group, pass.now);
         let Some(node_id) = connected.destination(pass, service, &fits) else {
             let name = volumes.first()?.name();
@@ -174,9 +218,11 @@ impl StatefulScheduler<'_> {
                 "volume {name} must move because {cause}, but no node is suitable for all of \
                  its services"
             );
-            return Some((Outcome::Unschedulable(reason), None));
+            return Some(Placement::without_move(Outcome::Unschedulable(reason)));
         };
-        Some((self.schedule_on(pass, group, Some(&node_id))?, Some((connected, cause))))
+
+        let outcome = self.schedule_on(pass, group, Some(&node_id))?;
+        Some(Placement { outcome, required_move: Some(RequiredMove { volumes: connected, cause }) })
     }
 
     /// Schedules the group's only task on the node, or on any node if there is none.
@@ -187,10 +233,13 @@ impl StatefulScheduler<'_> {
         node_id: Option<&str>,
     ) -> Option<Outcome> {
         let mut group = group.clone();
-        group.tasks.iter_mut().for_each(|task| task.node_id = node_id);
+        for task in &mut group.tasks {
+            task.node_id = node_id;
+        }
         schedule(self.cluster, &[group], pass.now).pop().map(|decision| decision.outcome)
     }
 
+    /// Like [`Self::schedule_on`], but treats a paused or draining node as active.
     fn schedule_ignoring_availability(
         &mut self,
         pass: &Pass<'_>,
@@ -200,6 +249,7 @@ impl StatefulScheduler<'_> {
         let stored = pass.view.get::<Node>(node_id)?;
         let mut active = stored.clone();
         active.spec.get_or_insert_default().set_availability(NodeAvailability::Active);
+
         self.cluster.put_node(active);
         let outcome = self.schedule_on(pass, group, Some(node_id));
         self.cluster.put_node(stored.clone());
@@ -212,6 +262,7 @@ fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outc
     let (Outcome::Unschedulable(reason), Some(volume)) = (&outcome, volumes.first()) else {
         return outcome;
     };
+
     let mut message = format!("{}: {reason}", describe(pass, volumes));
     if volumes.iter().all(|volume| volume.operation.is_none()) {
         let name = volume.name();
@@ -220,6 +271,8 @@ fn with_location(pass: &Pass<'_>, volumes: &[&Volume], outcome: Outcome) -> Outc
     Outcome::Unschedulable(message)
 }
 
+/// Binds an assigned task to the copy that new tasks use, which during a move or restore is the
+/// one being created. A task that restarts in the meantime is bound to the current copy instead.
 fn bind_claim(
     pass: &mut Pass<'_>,
     task: &Task,

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Mount, Task, TaskSpec, TaskState, mount};
+use swarm_api::{Task, TaskSpec, TaskState, mount};
 use swarm_scheduler::{
     Candidate, ClusterView, Decision, Outcome, Predecessor, TaskGroup, schedule,
 };
@@ -37,27 +37,31 @@ pub(crate) fn schedule_with_affinity(
 ) -> Vec<Decision> {
     let affinities: Vec<BTreeMap<&str, Affinity<'_>>> =
         groups.iter().map(|group| find_affinities(pass, group)).collect();
-    let pinned: Vec<TaskGroup<'_>> = groups
-        .iter()
-        .zip(&affinities)
-        .filter(|(_, affinities)| !affinities.is_empty())
-        .map(|(group, affinities)| {
-            let tasks = affinities.iter();
-            let tasks = tasks.map(|(task_id, affinity)| Candidate {
-                task_id,
-                node_id: Some(affinity.node_id),
-                predecessor: affinity.predecessor,
-            });
-            TaskGroup { tasks: tasks.collect(), ..group.clone() }
-        })
-        .collect();
+
+    let mut pinned = Vec::new();
+    for (group, affinities) in groups.iter().zip(&affinities) {
+        if affinities.is_empty() {
+            continue;
+        }
+
+        let tasks = affinities.iter().map(|(task_id, affinity)| Candidate {
+            task_id,
+            node_id: Some(affinity.node_id),
+            predecessor: affinity.predecessor,
+        });
+        pinned.push(TaskGroup { tasks: tasks.collect(), ..group.clone() });
+    }
     if pinned.is_empty() {
         return Vec::new();
     }
+
     // Disable preemption, because another node may have capacity.
     let priorities = cluster.priorities.take();
     let mut decisions = schedule(cluster, &pinned, pass.now);
     cluster.priorities = priorities;
+
+    // A task that does not fit waits if its previous task is about to free the node. Otherwise its
+    // decision is dropped, and it is scheduled like any other task.
     decisions.retain_mut(|decision| {
         let affinity =
             affinities.iter().find_map(|affinities| affinities.get(decision.task_id.as_str()));
@@ -70,6 +74,7 @@ pub(crate) fn schedule_with_affinity(
             _ => false,
         }
     });
+
     let decided: BTreeSet<&str> = decisions.iter().map(|d| d.task_id.as_str()).collect();
     for group in groups {
         group.tasks.retain(|task| !decided.contains(task.task_id));
@@ -87,6 +92,7 @@ fn find_affinities<'d>(
     if !has_volumes && woken.is_none() {
         return BTreeMap::new();
     }
+
     let mut latest_by_slot: BTreeMap<Slot, &Task> = BTreeMap::new();
     let prepared = pass.tasks_of_service(group.service_id).filter(|t| was_prepared(t));
     for task in prepared.filter(|t| t.slot != 0) {
@@ -95,31 +101,48 @@ fn find_affinities<'d>(
             *latest = task;
         }
     }
-    let affinity = |task: &Candidate<'d>| {
-        let new = pass.task(task.task_id).filter(|t| t.node_id.is_empty())?;
-        if new.consecutive_failures >= MAX_AFFINITY_FAILURES {
-            return None;
+
+    let mut affinities = BTreeMap::new();
+    for candidate in &group.tasks {
+        let Some(task) = pass.task(candidate.task_id) else { continue };
+        if !task.node_id.is_empty() || task.consecutive_failures >= MAX_AFFINITY_FAILURES {
+            continue;
         }
-        let predecessor = task.predecessor;
-        let old = latest_by_slot.get(&Slot::for_task(new));
-        let is_first = old.is_none_or(|old| old.desired_state() == TaskState::Remove);
-        let Some(old) = old.filter(|_| has_volumes) else {
-            let node_id = woken.filter(|_| is_first)?.node_before_sleep(new.slot)?;
+
+        let predecessor = candidate.predecessor;
+        let previous = latest_by_slot.get(&Slot::for_task(task));
+        if has_volumes && let Some(previous) = previous {
+            let frees_resources_soon = is_stopping(pass, previous);
+            let affinity =
+                Affinity { node_id: &previous.node_id, frees_resources_soon, predecessor };
+            affinities.insert(candidate.task_id, affinity);
+            continue;
+        }
+
+        // The tasks that ran before the service went to sleep are deleted or being removed.
+        let is_first = previous.is_none_or(|task| task.desired_state() == TaskState::Remove);
+        if is_first
+            && let Some(service) = woken
+            && let Some(node_id) = service.node_before_sleep(task.slot)
+        {
             let affinity = Affinity { node_id, frees_resources_soon: false, predecessor };
-            return Some((task.task_id, affinity));
-        };
-        let is_stopping = old.occupies_node()
-            && !old.should_run()
-            && NodeCondition::for_task(pass, old) == NodeCondition::Healthy;
-        let frees_resources_soon = is_stopping && stop_deadline(pass, old) > pass.now;
-        Some((task.task_id, Affinity { node_id: &old.node_id, frees_resources_soon, predecessor }))
-    };
-    group.tasks.iter().filter_map(affinity).collect()
+            affinities.insert(candidate.task_id, affinity);
+        }
+    }
+    affinities
+}
+
+/// Returns whether the task was shut down on a healthy node and is not overdue to stop.
+fn is_stopping(pass: &Pass<'_>, task: &Task) -> bool {
+    task.occupies_node()
+        && !task.should_run()
+        && NodeCondition::for_task(pass, task) == NodeCondition::Healthy
+        && stop_deadline(pass, task) > pass.now
 }
 
 /// Returns whether the spec mounts a writable named volume.
 pub(crate) fn has_writable_volumes(spec: &TaskSpec) -> bool {
-    let is_writable_volume =
-        |m: &Mount| m.r#type() == mount::Type::Volume && !m.source.is_empty() && !m.read_only;
-    mounts(spec).iter().any(is_writable_volume)
+    mounts(spec)
+        .iter()
+        .any(|m| m.r#type() == mount::Type::Volume && !m.source.is_empty() && !m.read_only)
 }

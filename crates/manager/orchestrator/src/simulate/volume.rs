@@ -13,6 +13,7 @@ pub(crate) fn report_operations(tx: &mut Transaction) -> Result<bool, StoreError
         let Some(stage) = volume.operation.as_ref().and_then(|op| next_stage(&view, op)) else {
             continue;
         };
+
         let mut volume = volume.clone();
         volume.operation.get_or_insert_default().progress.get_or_insert_default().set_stage(stage);
         tx.update(volume)?;
@@ -23,6 +24,7 @@ pub(crate) fn report_operations(tx: &mut Transaction) -> Result<bool, StoreError
 
 fn next_stage(view: &View, operation: &VolumeOperation) -> Option<VolumeStage> {
     view.get::<Node>(&operation.node_id).filter(|node| !node.is_down())?;
+
     let must_wait =
         operation.kind().creates_generation() && operation.phase() == VolumePhase::Preparing;
     let stage = if must_wait { VolumeStage::AwaitingStop } else { VolumeStage::Finished };

@@ -26,9 +26,8 @@ pub(crate) fn with_must_wait(
     by_slot: &BTreeMap<Slot, Vec<&Task>>,
     slot: Slot,
 ) -> (Slot, bool) {
-    let may_still_run =
-        |tasks: &Vec<&Task>| tasks.iter().any(|t| !t.should_run() && may_be_running(pass, t));
-    let must_wait = by_slot.get(&slot).is_some_and(may_still_run);
+    let tasks = by_slot.get(&slot).map_or(&[][..], Vec::as_slice);
+    let must_wait = tasks.iter().any(|task| !task.should_run() && may_be_running(pass, task));
     (slot, must_wait)
 }
 
@@ -40,18 +39,22 @@ pub(crate) fn create_with_state(
     desired: TaskState,
 ) -> Option<String> {
     let spec = pass.intern_spec(service.task_spec()?);
-    let (userns, docker_socket) = (resolve_userns(pass, &spec), resolve_docker_socket(pass, &spec));
+    let userns = resolve_userns(pass, &spec);
+    let docker_socket = resolve_docker_socket(pass, &spec);
+
     let image = spec.container.as_ref().map_or("", |container| &container.image);
     let image_access = service.image_access_for(image).into();
     let mounted = spec.container.iter().flat_map(|container| container.mounted_images());
     let restricted = mounted.filter_map(|image| service.image_access.get_key_value(image));
     let mount_image_access = restricted.map(|(image, access)| (image.clone(), *access)).collect();
+
     let id = pass.new_id();
     let dependencies = service.spec.iter().flat_map(|spec| &spec.depends_on);
     let routes = swarm_api::route::effective_routes(service).iter();
     let route_ports: BTreeSet<u32> = routes.map(|route| route.port).collect();
     let timestamp = Some(from_nanos(pass.now));
     let status = TaskStatus { timestamp, message: "created".into(), ..TaskStatus::default() };
+
     pass.put_task(Task {
         id: id.clone(),
         spec: Some(spec),
@@ -120,22 +123,28 @@ pub(crate) fn replace_task(
     let up_to_date = matches_spec(pass, service, old);
     let counts = RestartCounts::for_replacement(pass, old);
     let Some(id) = create_with_state(pass, service, &Slot::for_task(old), desired) else { return };
-    let inherited = old.spec.as_ref().filter(|_| !up_to_date);
-    let inherited =
-        inherited.map(|spec| (resolve_userns(pass, spec), resolve_docker_socket(pass, spec)));
+
     pass.edit_task(&id, |task| {
         task.start_after = start_after.map(from_nanos);
         task.restart_count = counts.restarts;
         task.consecutive_failures = counts.consecutive_failures;
-        if !up_to_date {
-            task.spec.clone_from(&old.spec);
-            task.spec_version = old.spec_version;
-            // Image access restrictions follow the image, which may differ from the current spec's image.
-            task.image_access = old.image_access;
-            task.mount_image_access.clone_from(&old.mount_image_access);
-            let (userns, docker_socket) = inherited.unwrap_or_default();
-            task.set_userns(userns);
-            task.set_docker_socket(docker_socket);
-        }
+    });
+    if up_to_date {
+        return;
+    }
+
+    // Everything that is derived from the spec must follow the old one. For example, its image may
+    // have other access restrictions than the current image.
+    let (userns, docker_socket) = match &old.spec {
+        Some(spec) => (resolve_userns(pass, spec), resolve_docker_socket(pass, spec)),
+        None => Default::default(),
+    };
+    pass.edit_task(&id, |task| {
+        task.spec.clone_from(&old.spec);
+        task.spec_version = old.spec_version;
+        task.image_access = old.image_access;
+        task.mount_image_access.clone_from(&old.mount_image_access);
+        task.set_userns(userns);
+        task.set_docker_socket(docker_socket);
     });
 }

@@ -35,7 +35,7 @@ pub(crate) fn is_node_lost(pass: &Pass<'_>, task: &Task) -> bool {
 
 /// Returns whether the task may still be running. A singleton on an unreachable node may run until its lease expires.
 pub(crate) fn may_be_running(pass: &Pass<'_>, task: &Task) -> bool {
-    task.occupies_node() && !is_node_lost(pass, task)
+    (task.occupies_node() && !is_node_lost(pass, task))
         || lease_expiry(pass, task).is_some_and(|end| end > pass.now)
 }
 
@@ -44,6 +44,7 @@ pub(crate) fn lease_expiry(pass: &Pass<'_>, task: &Task) -> Option<i64> {
     if !lease::is_singleton(task) || task.node_id.is_empty() {
         return None;
     }
+
     let last_contact = match pass.node(&task.node_id) {
         _ if task.state() == TaskState::Orphaned => status_time(task),
         _ if !task.occupies_node() => return None,

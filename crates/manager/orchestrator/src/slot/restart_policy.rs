@@ -36,19 +36,22 @@ pub(crate) fn should_restart<T: Borrow<Task>>(task: &Task, slot_tasks: &[T]) -> 
         RestartCondition::OnFailure if task.state() == TaskState::Complete => return false,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
+
     if policy.max_attempts == 0 || !self_terminated(task) {
         return true;
     }
+
     let window = policy.window.as_ref().map(to_std).filter(|window| !window.is_zero());
     let Some(window) = window else { return u64::from(task.restart_count) < policy.max_attempts };
+
     let since = status_time(task).saturating_sub(nanos(window));
-    let in_window = |t: &&Task| {
-        t.id != task.id
-            && t.spec_version == task.spec_version
-            && self_terminated(t)
-            && status_time(t) >= since
-    };
-    (slot_tasks.iter().map(Borrow::borrow).filter(in_window).count() as u64) < policy.max_attempts
+    let attempts_in_window = slot_tasks.iter().map(Borrow::borrow).filter(|other: &&Task| {
+        other.id != task.id
+            && other.spec_version == task.spec_version
+            && self_terminated(other)
+            && status_time(other) >= since
+    });
+    (attempts_in_window.count() as u64) < policy.max_attempts
 }
 
 /// Returns whether the slot needs no new task, because it has an active task or its last task must not be restarted.
@@ -56,17 +59,25 @@ pub(crate) fn is_occupied(tasks: &[&Task]) -> bool {
     if tasks.iter().any(|t| t.should_run()) {
         return true;
     }
-    let is_history = |t: &&&Task| t.desired_state() == TaskState::Shutdown;
-    let Some(last) = tasks.iter().rev().find(is_history) else { return false };
-    // After an unsuccessful volume move or restore, a task outlives the replacement that was created for it.
-    let outlived_last = |t: &Task| {
-        !last.volumes.is_empty()
-            && t.spec_version == last.spec_version
-            && self_terminated(t)
-            && status_time(t) > status_time(last)
-    };
-    let survivor = tasks.iter().rev().filter(is_history).find(|t| outlived_last(t));
-    !should_restart(last, tasks) || survivor.is_some_and(|task| !should_restart(task, tasks))
+
+    let mut history = tasks.iter().rev().filter(|task| task.desired_state() == TaskState::Shutdown);
+    let Some(last) = history.next() else { return false };
+    if !should_restart(last, tasks) {
+        return true;
+    }
+
+    // If a volume move or restore fails, the replacement that was created for it is shut down, and
+    // the older task keeps running. When that task exits later, it is the one whose restart policy
+    // decides, although it is not the newest.
+    if last.volumes.is_empty() {
+        return false;
+    }
+    let survivor = history.find(|task| {
+        task.spec_version == last.spec_version
+            && self_terminated(task)
+            && status_time(task) > status_time(last)
+    });
+    survivor.is_some_and(|task| !should_restart(task, tasks))
 }
 
 /// Counters that a task inherits from its predecessor.
@@ -87,12 +98,14 @@ impl RestartCounts {
                 if old.state() < TaskState::Running { old.consecutive_failures } else { 0 };
             return RestartCounts { restarts: old.restart_count, consecutive_failures };
         }
+
         // A task that never ran failed during preparation, so measure from its planned start time.
         let started_at = old.running_since.as_ref().or(old.start_after.as_ref());
         let started_at = started_at.map_or_else(|| pass.created_at(old), to_nanos);
         let run_time = status_time(old).saturating_sub(started_at);
         let threshold = nanos(MIN_STABLE_RUN.max(base_delay(old) * 2));
         let crashed = old.state() != TaskState::Complete && run_time < threshold;
+
         RestartCounts {
             restarts: old.restart_count.saturating_add(1),
             consecutive_failures: if crashed {
@@ -123,6 +136,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     if !exited_unexpectedly(task) || NodeCondition::for_task(pass, task) != NodeCondition::Healthy {
         return 0;
     }
+
     let base = base_delay(task);
     let failures = RestartCounts::for_replacement(pass, task).consecutive_failures;
     let doublings =
@@ -131,6 +145,7 @@ pub(crate) fn restart_delay(pass: &Pass<'_>, task: &Task) -> i64 {
     if doubled == base {
         return nanos(base);
     }
+
     // The remainder is less than `JITTER_STEPS`, so it fits in a `u32`.
     let jitter = (id::stable_hash(&task.id) % JITTER_STEPS) as u32;
     nanos(doubled + doubled * jitter / (JITTER_STEPS as u32 * JITTER_DIVISOR))

@@ -45,16 +45,16 @@ impl AvailabilityGuard {
         let slots = slots.filter(|(slot, _)| !slot.canary);
         let slots: BTreeMap<Slot, SlotAvailability> =
             slots.map(|(slot, tasks)| (slot, slot_availability(pass, &tasks))).collect();
+
         let total = if service.is_global() { slots.len() as u64 } else { replicas(service) };
         let parallelism = config.map_or(1, |c| c.parallelism);
         AvailabilityGuard::new(slots, parallelism == 0 || parallelism >= total)
     }
 
     fn new(slots: BTreeMap<Slot, SlotAvailability>, replace_all: bool) -> AvailabilityGuard {
-        let count = |state: SlotAvailability| slots.values().filter(|s| **s == state).count();
         AvailabilityGuard {
-            serving_count: count(SlotAvailability::Serving),
-            starting_count: count(SlotAvailability::Starting),
+            serving_count: slots.values().filter(|s| **s == SlotAvailability::Serving).count(),
+            starting_count: slots.values().filter(|s| **s == SlotAvailability::Starting).count(),
             replace_all,
             slots,
         }
@@ -66,9 +66,11 @@ impl AvailabilityGuard {
         if availability != SlotAvailability::Serving {
             return true;
         }
+
         if self.serving_count < 2 && self.starting_count > 0 && !self.replace_all {
             return false;
         }
+
         self.serving_count = self.serving_count.saturating_sub(1);
         self.starting_count += 1;
         self.slots.insert(slot.clone(), SlotAvailability::Starting);

@@ -38,26 +38,23 @@ fn task_template(spec: &ServiceSpec) -> Option<&TaskSpec> {
     } = spec;
 
     // `endpoint_matches` compares the ports and the need for the ingress network.
-    endpoint
-        .iter()
-        .for_each(|EndpointSpec { mode: _, ports: _, lb_policy: _, idle_timeout: _ }| {});
+    if let Some(EndpointSpec { mode: _, ports: _, lb_policy: _, idle_timeout: _ }) = endpoint {}
     task.as_ref()
 }
 
 fn same_spec(pass: &Pass<'_>, old: &TaskSpec, current: &TaskSpec, task: &Task) -> bool {
-    old == current || {
-        let node = pass.node(&task.node_id);
-        only_constraints_differ(old, current) && node.is_some_and(|n| meets_constraints(n, current))
+    if old == current {
+        return true;
     }
+
+    without_constraints(old) == without_constraints(current)
+        && pass.node(&task.node_id).is_some_and(|node| meets_constraints(node, current))
 }
 
-fn only_constraints_differ(old: &TaskSpec, current: &TaskSpec) -> bool {
-    let without_constraints = |spec: &TaskSpec| {
-        let placement = spec.placement.clone().unwrap_or_default();
-        let placement = Some(Placement { constraints: Vec::new(), ..placement });
-        TaskSpec { placement, ..spec.clone() }
-    };
-    without_constraints(old) == without_constraints(current)
+fn without_constraints(spec: &TaskSpec) -> TaskSpec {
+    let placement = spec.placement.clone().unwrap_or_default();
+    let placement = Some(Placement { constraints: Vec::new(), ..placement });
+    TaskSpec { placement, ..spec.clone() }
 }
 
 /// Returns whether the node satisfies all constraints in `spec`. An invalid constraint matches no node.
@@ -72,6 +69,7 @@ fn endpoint_matches(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     if !task.occupies_node() {
         return true;
     }
+
     let ports = task.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     let missing_ingress = service.needs_ingress_network()
         && ingress_network(pass)

@@ -75,6 +75,7 @@ fn set_attachments(world: &World, node: &str, containers: usize) {
         if view.get::<Network>("app").is_none_or(|network| network.subnet.is_empty()) {
             return Ok::<_, StoreError>(());
         }
+
         let attachment = |number| ContainerAttachment {
             container_id: format!("{node}-{number}"),
             network_id: "app".into(),

@@ -19,11 +19,13 @@ pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
     if service.task_spec().is_none_or(|spec| claim::named_mounts(spec).next().is_none()) {
         return;
     }
+
     let assigned = pass.tasks_of_service(service_id).filter(|t| is_live(t) && t.occupies_node());
     let unbound = assigned.filter(|task| !unbound_claims(pass, service, task).is_empty());
     let mut tasks: Vec<Task> = unbound.cloned().collect();
     // The data of a task that has run takes precedence over the empty volume of its replacement.
     tasks.sort_by_key(|task| (Reverse(task.state()), pass.creation_order(task)));
+
     let service = service.clone();
     for task in &tasks {
         for claim in unbound_claims(pass, &service, task) {
@@ -32,19 +34,31 @@ pub(crate) fn adopt_assigned_tasks(pass: &mut Pass<'_>, service_id: &str) {
     }
 }
 
+/// Returns the task's stateful claims that it is not bound to.
 fn unbound_claims<'t>(pass: &Pass<'_>, service: &Service, task: &'t Task) -> Vec<Claim<'t>> {
-    let has_node = pass.node(&task.node_id).is_some();
-    let Some(spec) = task.spec.as_deref().filter(|_| has_node) else { return Vec::new() };
+    let Some(spec) = task.spec.as_deref() else { return Vec::new() };
+    if pass.node(&task.node_id).is_none() {
+        return Vec::new();
+    }
+
     let mut claims = managed_claims(pass, service, spec, task.slot);
     claims.retain(|c| c.is_stateful() && task.volumes.iter().all(|binding| binding.name != c.name));
     claims
 }
 
+/// Binds the task to the volume of `claim`, or restarts it if it has mounted other data.
 fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Claim<'_>) {
-    let earlier = task.spec.as_deref().filter(|_| !was_prepared(task));
-    let earlier = earlier.and_then(|spec| data_node(pass, service, spec, task.slot, &claim.name));
-    let node_id = earlier.map_or(&task.node_id, |node| &node.id).clone();
+    // A task that has not been prepared has no data yet. If an earlier task left some on another
+    // node, that is the data to keep.
+    let mut node_id = task.node_id.clone();
+    if !was_prepared(task)
+        && let Some(spec) = task.spec.as_deref()
+        && let Some(node) = data_node(pass, service, spec, task.slot, &claim.name)
+    {
+        node_id.clone_from(&node.id);
+    }
     ensure_volume(pass, claim, &node_id);
+
     let Some(volume) = pass.volume_by_name(&claim.name).cloned() else { return };
     if volume.condition() == VolumeCondition::New && volume.generation > 1 {
         // The node replaces the data that the task has mounted with an empty copy.
@@ -64,11 +78,15 @@ fn adopt_claim(pass: &mut Pass<'_>, service: &Service, task: &Task, claim: &Clai
 pub(crate) fn keep_order(pass: &Pass<'_>, service: &Service, slot: u64, node_id: &str) -> u64 {
     let Some(spec) = service.task_spec() else { return 0 };
     let claims = claim::claims(service, spec, slot);
-    let is_per_slot =
-        |c: &Claim<'_>| claim::volume_name(service, c.mount, 0).as_ref() != Some(&c.name);
-    if claims.iter().any(|claim| claim.is_stateful() && is_per_slot(claim)) {
+    if claims.iter().any(|claim| claim.is_stateful() && is_per_slot(service, claim)) {
         return slot;
     }
+
     let mut volumes = claims.iter().filter_map(|claim| pass.volume_by_name(&claim.name));
     u64::from(volumes.any(|volume| volume.node_id != node_id))
+}
+
+/// Returns whether the name of the claim's volume depends on the slot number.
+fn is_per_slot(service: &Service, claim: &Claim<'_>) -> bool {
+    claim::volume_name(service, claim.mount, 0).as_ref() != Some(&claim.name)
 }

@@ -36,25 +36,7 @@ impl VolumeGroup {
 
     /// Returns the reason that a move cannot start yet.
     pub(crate) fn wait_reason(&self, pass: &Pass<'_>) -> Option<String> {
-        self.0.iter().find_map(|volume| {
-            let operation = volume.operation.as_ref();
-            if let Some(op) = operation.filter(|op| op.kind() != VolumeOperationKind::Verify) {
-                return Some(waiting_message(volume, op));
-            }
-            let name = volume.name();
-            if pass.node(&volume.node_id).is_some_and(|node| !node.is_ready() && !node.is_down()) {
-                let host = hostname(pass, &volume.node_id);
-                return Some(format!("volume {name} is on node {host}, which is not ready"));
-            }
-            unavailable_reason(pass.view, volume).or_else(|| {
-                retry_time(volume, pass.now)?;
-                let last = unsuccessful_moves(volume).next()?;
-                let (host, error) = (hostname(pass, &last.node_id), &last.error);
-                Some(format!(
-                    "waiting to retry the move of volume {name}; the move to {host} ended: {error}"
-                ))
-            })
-        })
+        self.0.iter().find_map(|volume| move_obstacle(pass, volume))
     }
 
     /// Selects the destination among the nodes that are eligible for a task of `service`. It must also suit the other
@@ -70,31 +52,42 @@ impl VolumeGroup {
             other.id != service.id && (other.replicas() != Some(0) || other.is_sleeping())
         });
         let specs: Vec<&TaskSpec> = others.filter_map(Service::task_spec).collect();
+
         let eligible = fits.iter().filter(|fit| fit.rank > 0);
         let nodes = eligible.filter_map(|fit| pass.node(&fit.node_id));
         let suitable = nodes.filter(|node| specs.iter().all(|spec| matches_placement(node, spec)));
+
         // Among equal nodes, the first is the scheduler's choice.
         suitable.min_by_key(|node| self.cost(node)).map(|node| node.id.clone())
     }
 
-    /// Ranks a destination by its failed moves, its unrelated volumes with the same names, and the data to copy.
-    fn cost(&self, node: &Node) -> (usize, usize, usize, u64) {
-        let moves = self.0.iter().flat_map(unsuccessful_moves);
-        let failures =
-            moves.filter(|op| op.node_id == node.id && op.phase() == VolumePhase::Failed);
-        let moving = || self.0.iter().filter(|volume| volume.node_id != node.id);
-        let conflicts = moving().filter(|volume| {
-            node.volumes
-                .iter()
-                .any(|local| local.name == volume.name() && local.volume_id != volume.id)
-        });
-        let bytes = moving().fold(0, |sum: u64, volume| sum.saturating_add(volume.size_bytes));
-        (failures.count(), conflicts.count(), usize::from(moving().count() == self.0.len()), bytes)
+    fn cost(&self, node: &Node) -> MoveCost {
+        let mut cost = MoveCost { failed_moves: 0, name_conflicts: 0, moves_all: true, bytes: 0 };
+        for volume in &self.0 {
+            cost.failed_moves += unsuccessful_moves(volume)
+                .filter(|op| op.node_id == node.id && op.phase() == VolumePhase::Failed)
+                .count();
+
+            if volume.node_id == node.id {
+                cost.moves_all = false;
+                continue;
+            }
+
+            let mut namesakes = node.volumes.iter().filter(|local| local.name == volume.name());
+            if namesakes.any(|local| local.volume_id != volume.id) {
+                cost.name_conflicts += 1;
+            }
+            cost.bytes = cost.bytes.saturating_add(volume.size_bytes);
+        }
+        cost
     }
 
     /// Starts moving the volumes that are not on the node yet, and cancels their verifications.
     pub(crate) fn start_move(self, pass: &mut Pass<'_>, node_id: &str, reason: &str) {
-        let (id, now) = (pass.new_id(), Some(from_nanos(pass.now)));
+        // The shared ID makes the volumes change phases together.
+        let id = pass.new_id();
+        let now = Some(from_nanos(pass.now));
+
         for mut volume in self.0.into_iter().filter(|volume| volume.node_id != node_id) {
             volume.end_operation(VolumePhase::Canceled, "the volume is being moved", pass.now);
             volume.operation = Some(VolumeOperation {
@@ -113,16 +106,66 @@ impl VolumeGroup {
     }
 }
 
+/// Cost of moving a group of volumes to a node. The fields are compared in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MoveCost {
+    /// Moves to the node that have failed since the last successful move.
+    failed_moves: usize,
+    /// Volumes for which the node has an unrelated volume of the same name.
+    name_conflicts: usize,
+    /// Whether the node has none of the volumes yet.
+    moves_all: bool,
+    /// Amount of data to copy.
+    bytes: u64,
+}
+
+/// Returns the reason that a move of the volume cannot start yet.
+fn move_obstacle(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
+    // A verification is no obstacle, because the move cancels it.
+    if let Some(operation) = &volume.operation
+        && operation.kind() != VolumeOperationKind::Verify
+    {
+        return Some(waiting_message(volume, operation));
+    }
+
+    let name = volume.name();
+    if pass.node(&volume.node_id).is_some_and(|node| !node.is_ready() && !node.is_down()) {
+        let host = hostname(pass, &volume.node_id);
+        return Some(format!("volume {name} is on node {host}, which is not ready"));
+    }
+    if let Some(reason) = unavailable_reason(pass.view, volume) {
+        return Some(reason);
+    }
+
+    if retry_time(volume, pass.now).is_some()
+        && let Some(last) = unsuccessful_moves(volume).next()
+    {
+        let host = hostname(pass, &last.node_id);
+        let error = &last.error;
+        return Some(format!(
+            "waiting to retry the move of volume {name}; the move to {host} ended: {error}"
+        ));
+    }
+
+    None
+}
+
 /// Returns whether a task that waits for the move of `volumes` cannot run with their current copies.
 pub(super) fn is_needed(pass: &Pass<'_>, volumes: &[Volume]) -> bool {
-    let needs_move = |task: &Task| {
-        let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
-        let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
-        let bound: Vec<&Volume> = bound_volumes(pass, task).collect();
-        spec.is_some_and(|spec| move_cause(pass, spec, &bound).is_some())
-    };
     volumes.iter().any(|volume| {
         let mut tasks = pass.tasks_of_volume(&volume.id);
-        tasks.any(|task| task.should_run() && uses_staged_copy(task, volume) && needs_move(task))
+        tasks.any(|task| {
+            task.should_run() && uses_staged_copy(task, volume) && needs_move(pass, task)
+        })
     })
+}
+
+fn needs_move(pass: &Pass<'_>, task: &Task) -> bool {
+    // The task is not replaced if the user relaxes the service's constraints during the move, so
+    // its own spec may still exclude a node that the service now allows.
+    let service = pass.service(&task.service_id).filter(|s| matches_spec(pass, s, task));
+    let spec = service.and_then(Service::task_spec).or(task.spec.as_deref());
+
+    let bound: Vec<&Volume> = bound_volumes(pass, task).collect();
+    spec.is_some_and(|spec| move_cause(pass, spec, &bound).is_some())
 }

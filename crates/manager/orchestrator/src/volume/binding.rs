@@ -24,6 +24,7 @@ pub(crate) fn managed_claims<'s>(
         Some(volume) => claim.is_exclusive && !uses_separate_copy(pass, service, spec, volume),
         None => claim.is_stateful() && unmanaged::can_manage(pass, spec, &claim.name),
     });
+
     // A volume can be mounted more than once. Keep a writable mount.
     claims.sort_by(|a, b| (&a.name, a.mount.read_only).cmp(&(&b.name, b.mount.read_only)));
     claims.dedup_by(|a, b| a.name == b.name);
@@ -42,16 +43,26 @@ fn uses_separate_copy(
     if is_bound || pass.node(&volume.node_id).is_some_and(|owner| matches_placement(owner, spec)) {
         return false;
     }
+
+    // For example, two services that are pinned to different nodes and both mount `data` could
+    // never run if they had to share it.
     let others: Vec<&TaskSpec> =
         sharing_services(pass, volume).filter_map(Service::task_spec).collect();
-    let suits_others = |node: &&Node| others.iter().all(|other| matches_placement(node, other));
-    let shared_nodes: Vec<&Node> = pass.all_nodes().filter(suits_others).collect();
+    let possible_owners: Vec<&Node> = pass
+        .all_nodes()
+        .filter(|node| others.iter().all(|other| matches_placement(node, other)))
+        .collect();
     let is_disjoint = !others.is_empty()
-        && !shared_nodes.is_empty()
-        && !shared_nodes.iter().any(|node| matches_placement(node, spec));
-    // The service keeps its own data when the volume's services or nodes are removed.
+        && !possible_owners.is_empty()
+        && !possible_owners.iter().any(|node| matches_placement(node, spec));
+    if is_disjoint {
+        return true;
+    }
+
+    // If the other services or their nodes are removed later, the service must keep the data that
+    // it has written in the meantime.
     let is_pinned = spec.placement.as_ref().is_some_and(|p| !p.constraints.is_empty());
-    is_disjoint || is_pinned && unmanaged::has_unmanaged_data(pass, service, spec, volume.name())
+    is_pinned && unmanaged::has_unmanaged_data(pass, service, spec, volume.name())
 }
 
 /// Returns the services that have been bound to the volume and still mount it.
@@ -77,6 +88,7 @@ pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &st
             Volume { id: pass.new_id(), annotations, ..Volume::default() }
         }
     };
+
     if volume.generation == 0 {
         volume.generation = volume.allocate_generation();
     }
@@ -87,12 +99,15 @@ pub(crate) fn ensure_volume(pass: &mut Pass<'_>, claim: &Claim<'_>, node_id: &st
 /// Binds the task to `generation` of the volume, and records its service in the volume.
 pub(crate) fn bind(pass: &mut Pass<'_>, task: &Task, mut volume: Volume, generation: u64) {
     pass.bind_task(&task.id, VolumeBinding { generation, ..volume.binding() });
+
     let Some(name) = pass.service(&task.service_id).map(|s| s.name().to_owned()) else { return };
     let names = &mut volume.bound_services;
     if names.contains(&name) {
         return;
     }
+
     if names.len() >= MAX_BOUND_SERVICES {
+        // Drop a service that no longer exists, or else the oldest entry.
         let removed = names.iter().position(|name| pass.view.by_name::<Service>(name).is_none());
         names.remove(removed.unwrap_or(0));
     }

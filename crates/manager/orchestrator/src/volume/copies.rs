@@ -25,16 +25,21 @@ pub(super) fn reconcile(pass: &mut Pass<'_>, volume_id: &str, wakeup: &mut Wakeu
     if volume.pending_delete && volume.involved_nodes().next().is_none() {
         return pass.volumes.removed_ids.push(volume.id);
     }
-    let reported: Vec<(&str, u64)> = (pass.local_volumes(volume.name()).into_iter())
+
+    let reported: Vec<(&str, u64)> = pass
+        .local_volumes(volume.name())
+        .into_iter()
         .filter(|(_, local)| local.volume_id == volume.id)
         .map(|(node, local)| (node.id.as_str(), local.generation))
         .collect();
     recover_current_copy(pass, &mut volume, &reported);
     retain_outdated_copies(&mut volume, &reported, pass.now);
+
     // An outdated copy may be the only data left while the current copy is unavailable.
     if unavailable_reason(pass.view, &volume).is_none() {
         expire_copies(&mut volume, pass.now, wakeup);
     }
+
     pass.put_volume(volume);
 }
 
@@ -49,28 +54,35 @@ fn recover_current_copy(pass: &Pass<'_>, volume: &mut Volume, reported: &[(&str,
     if !is_lost || volume.operation.is_some() {
         return;
     }
-    // Reports cannot be verified, and the owner receives the password of the volume's backups.
-    let is_eligible = |node_id: &str| {
-        let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
-        pass.node(node_id).is_some_and(|node| specs.all(|spec| meets_constraints(node, spec)))
-    };
-    let plausible = volume.generation
-        ..=volume.last_generation.max(volume.generation).saturating_add(MAX_GENERATION_GAP);
+
+    let newest_known = volume.last_generation.max(volume.generation);
+    let plausible = volume.generation..=newest_known.saturating_add(MAX_GENERATION_GAP);
     let candidates = reported.iter().filter(|(node_id, generation)| {
         let is_lost_copy = *node_id == volume.node_id && *generation == volume.generation;
-        plausible.contains(generation) && !is_lost_copy && is_eligible(node_id)
+        plausible.contains(generation) && !is_lost_copy && may_own(pass, volume, node_id)
     });
     let Some(&(node_id, generation)) = candidates.max_by_key(|(_, generation)| *generation) else {
         return;
     };
+
     if pass.node(&volume.node_id).is_some() {
         // The node may have retired the missing copy after the snapshot, and deletes it only if it is listed.
         volume.retire_current_copy(pass.now);
     }
+
     set_owner(pass, volume, node_id);
     volume.generation = generation;
     volume.last_generation = volume.last_generation.max(generation);
     volume.set_condition(VolumeCondition::Present);
+}
+
+/// Returns whether the node meets the constraints of all services of the volume. Reports cannot
+/// be verified, so otherwise any worker could claim a lost volume and, as its owner, receive the
+/// password of its backups.
+fn may_own(pass: &Pass<'_>, volume: &Volume, node_id: &str) -> bool {
+    let Some(node) = pass.node(node_id) else { return false };
+    let mut specs = sharing_services(pass, volume).filter_map(Service::task_spec);
+    specs.all(|spec| meets_constraints(node, spec))
 }
 
 /// Records reported copies of earlier generations, so that their nodes stop offering them to containers.
@@ -93,19 +105,23 @@ fn retain_outdated_copies(volume: &mut Volume, reported: &[(&str, u64)], now: i6
 /// A volume that moves back and forth therefore does not fill the disks. A restore or abandonment ends the lineage, so
 /// the copies before it are retained.
 pub(super) fn expire_superseded(volume: &mut Volume) {
-    // Generations are consecutive, and an abandonment is a gap in the history. A restore that the history lists as canceled
-    // may have been committed after the snapshot from which the cluster was recovered.
+    // Follow the chain of moves back from the current generation. Generations are consecutive, so
+    // the chain ends at one that a restore created, or at an abandonment, which is a gap in the
+    // history. The phase is ignored: a restore that is listed as canceled may have been committed
+    // after the snapshot from which the cluster was recovered.
     let mut oldest = volume.generation;
     for operation in volume.history.iter().rev() {
         if operation.generation == oldest && operation.kind() == VolumeOperationKind::Move {
             oldest = oldest.saturating_sub(1);
         }
     }
+
     for copy in &mut volume.retained {
         copy.expired |= copy.node_id == volume.node_id && copy.generation >= oldest;
     }
 }
 
+/// Expires the copies that are past their retention period, and the oldest beyond the limit.
 fn expire_copies(volume: &mut Volume, now: i64, wakeup: &mut WakeupTime) {
     let unexpired = volume.retained.iter_mut().rev().filter(|copy| !copy.expired);
     for (index, copy) in unexpired.enumerate() {

@@ -1,4 +1,11 @@
 //! State machine of volume operations. Volumes that share an operation ID change phases together.
+//!
+//! 1. In the preparing phase, the node does its work while the tasks keep running. For a move or
+//!    restore, each slot gets a successor: a task that is prepared for the new copy.
+//! 2. In the finalizing phase, the tasks on the current copy are stopped, and the node finishes.
+//! 3. When the node has finished a move or restore, the new copy is committed as the current one.
+//!
+//! A verification, or a backup whose node does not ask for a stop, ends in the first phase.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,8 +38,35 @@ enum Step {
     Continue,
     Finalize,
     Succeed,
-    Fail(String),
+    Fail(Failure),
     Cancel(&'static str),
+}
+
+/// Reason that an operation fails. The message is stored in the history of its volumes.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{error}")]
+    Reported { error: String },
+    #[error("the node reported a failure")]
+    ReportedWithoutError,
+    #[error("node {host} was removed")]
+    NodeRemoved { host: String },
+    #[error("node {host} is down")]
+    NodeDown { host: String },
+    #[error("node {host} is draining")]
+    NodeDraining { host: String },
+    #[error("volume {volume} is missing from node {host}")]
+    SourceMissing { volume: String, host: String },
+    #[error("volume {volume} was created on node {host} during the restore")]
+    NameConflict { volume: String, host: String },
+    #[error("node {host} finished before the tasks stopped")]
+    FinishedEarly { host: String },
+    #[error("timed out waiting for node {host} after stopping the tasks")]
+    TimedOut { host: String },
+    #[error("task {task} cannot be scheduled: {message}")]
+    SuccessorPending { task: String, message: String },
+    #[error("task {task} failed on node {host}: {error}")]
+    SuccessorFailed { task: String, host: String, error: String },
 }
 
 /// An operation in progress and its volumes.
@@ -47,9 +81,12 @@ pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<String, WakeupTime> {
     let mut operations: BTreeMap<String, Operation> = BTreeMap::new();
     for volume in pass.cache.volumes().busy_volumes.iter().filter_map(|id| pass.volume(id)) {
         let Some(state) = &volume.operation else { continue };
-        let new = || Operation { state: state.clone(), volumes: Vec::new() };
-        operations.entry(state.id.clone()).or_insert_with(new).volumes.push(volume.clone());
+        let operation = operations
+            .entry(state.id.clone())
+            .or_insert_with(|| Operation { state: state.clone(), volumes: Vec::new() });
+        operation.volumes.push(volume.clone());
     }
+
     let mut wakeup_times = BTreeMap::new();
     for operation in operations.values() {
         let mut wakeup = WakeupTime::default();
@@ -61,21 +98,25 @@ pub(super) fn advance_all(pass: &mut Pass<'_>) -> BTreeMap<String, WakeupTime> {
 
 impl Operation {
     fn advance(&self, pass: &mut Pass<'_>, wakeup: &mut WakeupTime) {
-        for volume in self.volumes.iter().filter(|_| self.state.kind().creates_generation()) {
-            replace::remove_successors_of_exited_tasks(pass, volume);
+        if self.state.kind().creates_generation() {
+            for volume in &self.volumes {
+                replace::remove_successors_of_exited_tasks(pass, volume);
+            }
         }
+
         let step = match self.outcome(pass) {
             Some(step) => step,
             None if self.is_finalizing() => self.check_deadline(pass, wakeup),
             None => self.prepare(pass, wakeup),
         };
+
         for volume in &self.volumes {
             let mut volume = volume.clone();
             match &step {
                 Step::Continue if !self.is_finalizing() => {}
                 Step::Continue | Step::Finalize => finalize(pass, &mut volume),
                 Step::Succeed => succeed(pass, &mut volume),
-                Step::Fail(error) => fail(&mut volume, error, pass.now),
+                Step::Fail(failure) => fail(&mut volume, &failure.to_string(), pass.now),
                 Step::Cancel(reason) => {
                     volume.end_operation(VolumePhase::Canceled, reason, pass.now)
                 }
@@ -99,40 +140,44 @@ impl Operation {
     /// Returns the step that ends the operation because of its reports or the state of its nodes, if any.
     fn outcome(&self, pass: &Pass<'_>) -> Option<Step> {
         if let Some(failed) = self.states().find(|state| state.stage() == VolumeStage::Failed) {
-            let error =
-                failed.progress.as_ref().map(|p| p.error.as_str()).filter(|e| !e.is_empty());
-            return Some(Step::Fail(error.unwrap_or("the node reported a failure").to_owned()));
+            let failure = match &failed.progress {
+                Some(progress) if !progress.error.is_empty() => {
+                    Failure::Reported { error: progress.error.clone() }
+                }
+                _ => Failure::ReportedWithoutError,
+            };
+            return Some(Step::Fail(failure));
         }
-        let (kind, is_finished) = (self.state.kind(), self.has_reached(VolumeStage::Finished));
+
+        // A finished backup or verification stays valid even if its node has been lost since.
+        let kind = self.state.kind();
+        let is_finished = self.has_reached(VolumeStage::Finished);
         if is_finished && !kind.creates_generation() {
             return Some(Step::Succeed);
         }
-        if let Some(error) =
-            node_loss(pass, &self.state.node_id, hostname(pass, &self.state.node_id))
-        {
-            return Some(Step::Fail(error));
+
+        let node_id = &self.state.node_id;
+        if let Some(failure) = node_loss(pass, node_id, hostname(pass, node_id)) {
+            return Some(Step::Fail(failure));
         }
-        if let Some(error) = self.name_conflict(pass) {
-            return Some(Step::Fail(error));
+        if let Some(failure) = self.name_conflict(pass) {
+            return Some(Step::Fail(failure));
         }
+
         if is_finished && self.is_finalizing() {
-            // The source of a move has fenced the volume before the final copy. A restore has no such guarantee.
-            let is_unused = |volume: &Volume| {
-                node_loss(pass, &volume.node_id, "").is_some()
-                    || replace::current_users(pass, volume).is_empty()
-            };
-            return (kind == Kind::Move || self.volumes.iter().all(is_unused))
-                .then_some(Step::Succeed);
+            // The source of a move has fenced the volume before the final copy. Nothing fences the
+            // current copy during a restore, so its commit waits until the tasks have stopped.
+            let can_commit =
+                kind == Kind::Move || self.volumes.iter().all(|volume| is_unused(pass, volume));
+            return can_commit.then_some(Step::Succeed);
         }
-        if kind != Kind::Move {
-            return None;
-        }
-        self.move_error(pass).map(Step::Fail)
+
+        if kind == Kind::Move { self.move_failure(pass).map(Step::Fail) } else { None }
     }
 
     /// Returns an error if a restore that may only create its volume would replace one. A user can
     /// create a plain volume of the same name on the node while the backup is downloaded.
-    fn name_conflict(&self, pass: &Pass<'_>) -> Option<String> {
+    fn name_conflict(&self, pass: &Pass<'_>) -> Option<Failure> {
         if !self.state.create_only {
             return None;
         }
@@ -141,53 +186,72 @@ impl Operation {
         let node = pass.node(&self.state.node_id)?;
         let exists =
             node.volumes.iter().any(|local| local.name == name && local.volume_id.is_empty());
-        exists.then(|| {
-            format!("volume {name} was created on node {} during the restore", node.hostname())
+        exists.then(|| Failure::NameConflict {
+            volume: name.to_owned(),
+            host: node.hostname().to_owned(),
         })
     }
 
     /// Returns the reason that an unfinished move cannot continue.
-    fn move_error(&self, pass: &Pass<'_>) -> Option<String> {
-        let source_error = self.volumes.iter().find_map(|volume| {
+    fn move_failure(&self, pass: &Pass<'_>) -> Option<Failure> {
+        for volume in &self.volumes {
             let host = owner_hostname(pass.view, volume);
-            let is_missing = volume.condition() == VolumeCondition::Missing;
-            let missing = || format!("volume {} is missing from node {host}", volume.name());
-            node_loss(pass, &volume.node_id, host).or_else(|| is_missing.then(missing))
-        });
-        if source_error.is_some() || self.is_finalizing() {
-            return source_error;
+            if let Some(failure) = node_loss(pass, &volume.node_id, host) {
+                return Some(failure);
+            }
+            if volume.condition() == VolumeCondition::Missing {
+                return Some(Failure::SourceMissing {
+                    volume: volume.name().to_owned(),
+                    host: host.to_owned(),
+                });
+            }
         }
+
+        // The remaining checks apply only while the tasks are still running on the source.
+        if self.is_finalizing() {
+            return None;
+        }
+
         let destination = pass.node(&self.state.node_id)?;
+        let host = destination.hostname().to_owned();
         if self.states().any(|state| state.stage() == VolumeStage::Finished) {
-            // Such a copy would lack the writes of tasks that are still running.
-            return Some(format!(
-                "node {} finished before the tasks stopped",
-                destination.hostname()
-            ));
+            // Such a copy would lack the writes that the tasks have made since.
+            return Some(Failure::FinishedEarly { host });
         }
-        let is_draining = destination.availability() == NodeAvailability::Drain;
-        is_draining.then(|| format!("node {} is draining", destination.hostname()))
+        if destination.availability() == NodeAvailability::Drain {
+            return Some(Failure::NodeDraining { host });
+        }
+
+        None
     }
 
     /// Fails an operation that has kept its tasks stopped for too long.
     fn check_deadline(&self, pass: &Pass<'_>, wakeup: &mut WakeupTime) -> Step {
+        // Each progress report updates the volume, and thereby extends the deadline.
         let reports = self.volumes.iter().filter_map(|v| v.meta.as_ref()?.updated_at.as_ref());
         let reported_at = reports.map(to_nanos).max().unwrap_or(pass.now);
-        let stopping = self.volumes.iter().flat_map(|volume| replace::current_users(pass, volume));
-        let stop_time = stopping.map(|task| stop_timeout(&task)).max().unwrap_or(0);
         let kind = self.state.kind();
         let timeout = if kind == Kind::Backup { BACKUP_STALL_TIMEOUT } else { STALL_TIMEOUT };
         let mut deadline = reported_at.saturating_add(nanos(timeout));
-        if let Some(since) = self.state.phase_changed_at.as_ref().filter(|_| kind == Kind::Move) {
+
+        // A destination that keeps reporting without finishing must not keep the tasks stopped.
+        if kind == Kind::Move
+            && let Some(since) = &self.state.phase_changed_at
+        {
             deadline = deadline.min(to_nanos(since).saturating_add(nanos(MAX_MOVE_DOWNTIME)));
         }
-        let deadline = deadline.saturating_add(stop_time);
+
+        // The node cannot continue while the tasks are still using their stop grace period.
+        let stopping = self.volumes.iter().flat_map(|volume| replace::current_users(pass, volume));
+        let stop_time = stopping.map(|task| stop_timeout(&task)).max().unwrap_or(0);
+        deadline = deadline.saturating_add(stop_time);
+
         if deadline > pass.now {
             wakeup.request_at(deadline);
             return Step::Continue;
         }
-        let host = hostname(pass, &self.state.node_id);
-        Step::Fail(format!("timed out waiting for node {host} after stopping the tasks"))
+
+        Step::Fail(Failure::TimedOut { host: hostname(pass, &self.state.node_id).to_owned() })
     }
 
     /// Creates the tasks for the new copy, and decides whether the tasks on the current copy can be stopped.
@@ -203,14 +267,18 @@ impl Operation {
             }
             Kind::Move | Kind::Restore => {}
         }
-        if let Some(error) = self.volumes.iter().find_map(|v| successor_failure(pass, v)) {
-            return Step::Fail(error);
+
+        if let Some(failure) = self.volumes.iter().find_map(|v| successor_failure(pass, v)) {
+            return Step::Fail(failure);
         }
-        self.volumes.iter().for_each(|volume| replace::create_successors(pass, volume));
+
+        for volume in &self.volumes {
+            replace::create_successors(pass, volume);
+        }
         match self.are_successors_prepared(pass, wakeup) {
             Ok(true) if is_waiting => Step::Finalize,
             Ok(_) => Step::Continue,
-            Err(error) => Step::Fail(error),
+            Err(failure) => Step::Fail(failure),
         }
     }
 
@@ -220,7 +288,7 @@ impl Operation {
         &self,
         pass: &Pass<'_>,
         wakeup: &mut WakeupTime,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Failure> {
         let mut are_prepared = true;
         for volume in &self.volumes {
             for task in pass.tasks_of_volume(&volume.id).filter(|task| is_live(task)) {
@@ -234,15 +302,18 @@ impl Operation {
         Ok(are_prepared)
     }
 
+    /// Returns whether the operation need not wait for the scheduler to handle `successor`. Fails
+    /// if a move has waited too long, because it would stop a task that nothing can replace.
     fn is_placed(
         &self,
         pass: &Pass<'_>,
         successor: &Task,
         wakeup: &mut WakeupTime,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, Failure> {
         if successor.state() != TaskState::Pending || self.state.kind() == Kind::Restore {
             return Ok(successor.state() != TaskState::New);
         }
+
         let started_at = self.state.started_at.as_ref().map_or(0, to_nanos);
         let deadline =
             pass.created_at(successor).max(started_at).saturating_add(nanos(ASSIGN_TIMEOUT));
@@ -250,29 +321,49 @@ impl Operation {
             wakeup.request_at(deadline);
             return Ok(false);
         }
+
         let message = successor.status.as_ref().map_or("", |status| &status.message);
-        Err(format!("task {} cannot be scheduled: {message}", successor.slot_name()))
+        Err(Failure::SuccessorPending { task: successor.slot_name(), message: message.to_owned() })
     }
 }
 
-/// Returns a message if the node is down or was removed.
-fn node_loss(pass: &Pass<'_>, node_id: &str, host: &str) -> Option<String> {
+/// Returns a failure if the node is down or was removed.
+fn node_loss(pass: &Pass<'_>, node_id: &str, host: &str) -> Option<Failure> {
     match pass.node(node_id) {
-        None => Some(format!("node {host} was removed")),
-        Some(node) => node.is_down().then(|| format!("node {host} is down")),
+        None => Some(Failure::NodeRemoved { host: host.to_owned() }),
+        Some(node) if node.is_down() => Some(Failure::NodeDown { host: host.to_owned() }),
+        Some(_) => None,
     }
 }
 
-/// Returns the error of a task for the new copy that failed while a task on the current copy is still live.
-fn successor_failure(pass: &Pass<'_>, volume: &Volume) -> Option<String> {
-    let tasks = || pass.tasks_of_volume(&volume.id);
-    tasks().find(|task| is_live(task) && uses_current_copy(task, volume))?;
-    let failed =
-        tasks().find(|task| uses_staged_copy(task, volume) && exited_unexpectedly(task))?;
+/// Returns whether there is no task on the current copy to wait for. A node that is down or was
+/// removed would never report that its tasks have stopped.
+fn is_unused(pass: &Pass<'_>, volume: &Volume) -> bool {
+    let is_node_lost = pass.node(&volume.node_id).is_none_or(|node| node.is_down());
+    is_node_lost || replace::current_users(pass, volume).is_empty()
+}
+
+/// Returns the failure of a task for the new copy, if a task on the current copy is still live.
+/// If the destination cannot pull the image, for example, the commit would replace a working task
+/// with one that cannot start.
+fn successor_failure(pass: &Pass<'_>, volume: &Volume) -> Option<Failure> {
+    let has_live_task = pass
+        .tasks_of_volume(&volume.id)
+        .any(|task| is_live(task) && uses_current_copy(task, volume));
+    if !has_live_task {
+        return None;
+    }
+
+    let failed = pass
+        .tasks_of_volume(&volume.id)
+        .find(|task| uses_staged_copy(task, volume) && exited_unexpectedly(task))?;
     let status = failed.status.as_ref()?;
     let error = if status.err.is_empty() { &status.message } else { &status.err };
-    let host = hostname(pass, &failed.node_id);
-    Some(format!("task {} failed on node {host}: {error}", failed.slot_name()))
+    Some(Failure::SuccessorFailed {
+        task: failed.slot_name(),
+        host: hostname(pass, &failed.node_id).to_owned(),
+        error: error.clone(),
+    })
 }
 
 /// Enters or remains in the finalizing phase, and stops the tasks on the current copy.
@@ -282,6 +373,7 @@ fn finalize(pass: &mut Pass<'_>, volume: &mut Volume) {
         operation.set_phase(VolumePhase::Finalizing);
         operation.phase_changed_at = Some(from_nanos(pass.now));
     }
+
     let noun = operation.kind().noun();
     let reason = format!("stopped for the {noun} of volume {}", volume.name());
     for task in replace::current_users(pass, volume) {
@@ -314,6 +406,7 @@ fn succeed(pass: &Pass<'_>, volume: &mut Volume) {
             status.verify_error.clear();
         }
     }
+
     volume.end_operation(VolumePhase::Succeeded, "", pass.now);
 }
 

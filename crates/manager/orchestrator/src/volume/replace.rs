@@ -18,14 +18,20 @@ pub(super) fn current_users(pass: &Pass<'_>, volume: &Volume) -> Vec<Task> {
     if volume.node_id.is_empty() {
         return Vec::new();
     }
-    let is_user = |task: &&Task| match bound_generation(task, volume) {
-        Some(generation) => generation == volume.generation,
-        None => pass
-            .service(&task.service_id)
-            .is_some_and(|service| mounted_names(service, task).any(|name| name == volume.name())),
-    };
+
     let assigned = pass.tasks_of_node(&volume.node_id).filter(|task| task.occupies_node());
-    oldest_first(pass, assigned.filter(is_user))
+    oldest_first(pass, assigned.filter(|task| mounts_current_copy(pass, task, volume)))
+}
+
+/// Returns whether a task on the volume's node mounts the current copy. A task that is not bound
+/// mounts whichever copy has the volume's name.
+fn mounts_current_copy(pass: &Pass<'_>, task: &Task, volume: &Volume) -> bool {
+    if let Some(generation) = bound_generation(task, volume) {
+        return generation == volume.generation;
+    }
+
+    let Some(service) = pass.service(&task.service_id) else { return false };
+    mounted_names(service, task).any(|name| name == volume.name())
 }
 
 fn oldest_first<'t>(pass: &Pass<'_>, tasks: impl Iterator<Item = &'t Task>) -> Vec<Task> {
@@ -44,9 +50,11 @@ fn restart_from(pass: &mut Pass<'_>, task: &Task, template: &Task, reason: &str)
     if !pass.task(&task.id).is_some_and(is_live) {
         return;
     }
+
     pass.edit_task(&task.id, |task| reason.clone_into(&mut task.eviction_reason));
     pass.raise_desired_state(&task.id, TaskState::Shutdown);
     pass.volumes.stopped_task_ids.insert(task.id.clone());
+
     if !siblings(pass, task).any(is_live) {
         create_replacement(pass, template);
     }
@@ -71,47 +79,71 @@ pub(super) fn successor<'d>(
 /// Creates a successor for each slot that uses the current copy of a volume that is being moved or restored. A job task
 /// is replaced only when it is stopped, because it would run twice if it completed in the meantime.
 pub(super) fn create_successors(pass: &mut Pass<'_>, volume: &Volume) {
-    let is_job = |task: &Task| pass.service(&task.service_id).is_some_and(|s| s.is_job());
-    let tasks = pass.tasks_of_volume(&volume.id);
-    let tasks = tasks.filter(|t| is_live(t) && uses_current_copy(t, volume) && !is_job(t));
-    let tasks = oldest_first(pass, tasks);
-    for task in tasks.iter().rev() {
-        if successor(pass, task, volume).is_none() {
+    let users = pass
+        .tasks_of_volume(&volume.id)
+        .filter(|task| is_live(task) && uses_current_copy(task, volume));
+
+    // If a slot has two tasks, as during an update, the successor gets the spec of the newer one.
+    for task in oldest_first(pass, users).iter().rev() {
+        let is_job = pass.service(&task.service_id).is_some_and(|service| service.is_job());
+        if !is_job && successor(pass, task, volume).is_none() {
             create_replacement(pass, task);
         }
     }
 }
 
-/// Removes the successors of tasks that have exited on the current copy, so that the restart policy applies to their slots.
-/// A successor is kept if the task should restart but cannot do so on the current copy.
+/// Lets the restart policy handle tasks that exit while their volume is being moved or restored.
+///
+/// Such a slot has two tasks: one runs on the current copy, and its successor waits for the new
+/// one. If the running task crashes, the slot would stay down until the data has been copied, and
+/// would then run again even if its restart policy forbids it. Removing the successor avoids both.
 pub(super) fn remove_successors_of_exited_tasks(pass: &mut Pass<'_>, volume: &Volume) {
-    let has_exited =
-        |t: &&Task| t.should_run() && exited_unexpectedly(t) && uses_current_copy(t, volume);
-    let mut ids: Vec<String> = Vec::new();
-    for task in pass.tasks_of_volume(&volume.id).filter(has_exited) {
-        let others: Vec<&Task> = siblings(pass, task).collect();
-        let live = || others.iter().copied().filter(|other| is_live(other));
-        // A task with another spec belongs to an update, which does not depend on the restart policy.
-        let is_successor =
-            |t: &Task| t.spec_version == task.spec_version && !uses_current_copy(t, volume);
-        let volumes: Vec<&Volume> = bound_volumes(pass, task).collect();
-        let can_restart = |t: &Task| restart_node(pass, t, &volumes).is_some();
-        if live().all(is_successor) && (!should_restart(task, &others) || live().all(can_restart)) {
-            ids.extend(live().map(|successor| successor.id.clone()));
+    let mut removed_ids: Vec<String> = Vec::new();
+
+    for task in pass.tasks_of_volume(&volume.id) {
+        if !(task.should_run() && exited_unexpectedly(task) && uses_current_copy(task, volume)) {
+            continue;
         }
+
+        // A task with another spec belongs to an update, which proceeds regardless of the policy.
+        let others: Vec<&Task> = siblings(pass, task).collect();
+        let live: Vec<&Task> = others.iter().copied().filter(|other| is_live(other)).collect();
+        let has_only_successors = live.iter().all(|other| {
+            other.spec_version == task.spec_version && !uses_current_copy(other, volume)
+        });
+        if !has_only_successors {
+            continue;
+        }
+
+        // If the slot cannot restart on the current copy, for example because that node is
+        // draining, the successor is its only way to run again.
+        let volumes: Vec<&Volume> = bound_volumes(pass, task).collect();
+        let can_restart_in_place =
+            live.iter().all(|successor| restart_node(pass, successor, &volumes).is_some());
+        if should_restart(task, &others) && !can_restart_in_place {
+            continue;
+        }
+
+        removed_ids.extend(live.iter().map(|successor| successor.id.clone()));
     }
-    // A task that is only shut down would remain in the history, and be taken for the slot's last run.
-    ids.iter().for_each(|id| pass.raise_desired_state(id, TaskState::Remove));
+
+    // A task that is only shut down stays in the history and would count as the slot's last run.
+    for id in &removed_ids {
+        pass.raise_desired_state(id, TaskState::Remove);
+    }
 }
 
 /// Replaces the tasks that are bound to a copy that is neither current nor being created, because the volume was abandoned
 /// or an operation ended without a commit.
 pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &str) {
     let volume = pass.volume(volume_id);
-    let is_valid = |task: &Task| {
-        volume.is_some_and(|v| uses_current_copy(task, v) || uses_staged_copy(task, v))
-    };
-    let stale = pass.tasks_of_volume(volume_id).filter(|task| is_live(task) && !is_valid(task));
+    let stale = pass.tasks_of_volume(volume_id).filter(|task| {
+        let has_copy = volume.is_some_and(|volume| {
+            uses_current_copy(task, volume) || uses_staged_copy(task, volume)
+        });
+        is_live(task) && !has_copy
+    });
+
     for task in oldest_first(pass, stale) {
         let reason = stale_reason(pass.volume(volume_id), &task);
         let template = interrupted_task(pass, &task).unwrap_or(&task).clone();
@@ -121,7 +153,9 @@ pub(super) fn replace_stale_tasks(pass: &mut Pass<'_>, volume_id: &str) {
 
 fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
     let Some(volume) = volume else { return "the task's volume was removed".to_owned() };
-    let (name, generation) = (volume.name(), bound_generation(task, volume));
+    let name = volume.name();
+    let generation = bound_generation(task, volume);
+
     let origin = volume.history.iter().rfind(|op| Some(op.generation) == generation);
     match origin.filter(|operation| !operation.error.is_empty()) {
         Some(op) => format!("the {} of volume {name} ended: {}", op.kind().noun(), op.error),
@@ -129,12 +163,16 @@ fn stale_reason(volume: Option<&Volume>, task: &Task) -> String {
     }
 }
 
-/// Returns the task that was stopped for the operation that `successor` waited for. Unlike the spec of the successor, its
-/// spec is known to allow the node with the current copy.
+/// Returns the task that was stopped for the operation that `successor` waited for.
+///
+/// If a new constraint caused a move and the move fails, the spec of the successor excludes the
+/// node that still has the data. The slot must then restart with the spec of this task.
 fn interrupted_task<'d>(pass: &'d Pass<'_>, successor: &'d Task) -> Option<&'d Task> {
-    let is_on_current_copies = |task: &&Task| {
+    let on_current_copies = siblings(pass, successor).filter(|task| {
         !task.volumes.is_empty() && bound_volumes(pass, task).all(|v| uses_current_copy(task, v))
-    };
-    let earlier = siblings(pass, successor).filter(is_on_current_copies);
-    earlier.max_by_key(|task| pass.creation_order(task)).filter(|t| !t.eviction_reason.is_empty())
+    });
+    let latest = on_current_copies.max_by_key(|task| pass.creation_order(task))?;
+
+    let was_stopped = !latest.eviction_reason.is_empty();
+    was_stopped.then_some(latest)
 }

@@ -45,6 +45,6 @@ pub(super) fn resume_deadline(volume: &Volume, now: i64) -> Option<i64> {
 /// previous leader whose clock was far ahead is ignored.
 fn period_end(operation: &VolumeOperation, period: Duration, now: i64) -> Option<i64> {
     let ended_at = to_nanos(operation.phase_changed_at.as_ref()?);
-    (ended_at.abs_diff(now) < nanos(period).unsigned_abs())
-        .then(|| ended_at.saturating_add(nanos(period)))
+    let is_recent = ended_at.abs_diff(now) < nanos(period).unsigned_abs();
+    is_recent.then(|| ended_at.saturating_add(nanos(period)))
 }

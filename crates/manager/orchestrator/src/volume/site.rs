@@ -3,7 +3,7 @@
 use swarm_api::object::Stored;
 use swarm_api::time::to_nanos;
 use swarm_api::{
-    NodeAvailability, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind,
+    Node, NodeAvailability, Service, Task, TaskSpec, Volume, VolumeOperation, VolumeOperationKind,
     VolumePhase, VolumeStage,
 };
 use swarm_scheduler::matches_placement;
@@ -33,16 +33,25 @@ pub(crate) fn find_site(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) -
     if let Some(reason) = stationary.find_map(|volume| unavailable_reason(pass.view, volume)) {
         return Site::Unavailable(reason);
     }
+
     let mut nodes = volumes.iter().map(|volume| next_copy(volume).0).filter(|id| !id.is_empty());
     let Some(node_id) = nodes.next() else { return Site::Anywhere };
     let is_one_node = nodes.all(|other| other == node_id);
-    match volumes.iter().find_map(|volume| Some((volume, replacing_operation(volume)?))) {
-        Some(_) if is_one_node => Site::Node(node_id.to_owned()),
-        Some((volume, operation)) => Site::Unavailable(waiting_message(volume, operation)),
-        None => match move_cause(pass, spec, volumes) {
-            Some(cause) => Site::AnotherNode(cause),
-            None => Site::Node(node_id.to_owned()),
-        },
+
+    // While a volume is being moved or restored, no other move can start. The task runs where the
+    // new copy will be, unless its other volumes are on a different node.
+    for volume in volumes {
+        let Some(operation) = replacing_operation(volume) else { continue };
+        return if is_one_node {
+            Site::Node(node_id.to_owned())
+        } else {
+            Site::Unavailable(waiting_message(volume, operation))
+        };
+    }
+
+    match move_cause(pass, spec, volumes) {
+        Some(cause) => Site::AnotherNode(cause),
+        None => Site::Node(node_id.to_owned()),
     }
 }
 
@@ -57,12 +66,16 @@ pub(super) fn move_cause(pass: &Pass<'_>, spec: &TaskSpec, volumes: &[&Volume]) 
             other.name()
         ));
     }
+
     let owner = pass.node(&first.node_id)?;
     if owner.availability() == NodeAvailability::Drain {
         return Some(format!("node {} is draining", owner.hostname()));
     }
-    let is_excluded = !matches_placement(owner, spec);
-    is_excluded.then(|| format!("node {} does not satisfy the task's placement", owner.hostname()))
+    if !matches_placement(owner, spec) {
+        return Some(format!("node {} does not satisfy the task's placement", owner.hostname()));
+    }
+
+    None
 }
 
 /// Returns the pending message of a task that waits for `operation` to end.
@@ -72,13 +85,17 @@ pub(super) fn waiting_message(volume: &Volume, operation: &VolumeOperation) -> S
 
 /// Returns a pending message if the task could be assigned to a copy that an operation has fenced.
 pub(crate) fn fence_reason(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
-    mounted_names(service, task).find_map(|name| {
-        let volume = pass.volume_by_name(&name)?;
-        let operation = volume.operation.as_ref()?;
+    for name in mounted_names(service, task) {
+        let Some(volume) = pass.volume_by_name(&name) else { continue };
+        let Some(operation) = &volume.operation else { continue };
+
+        // A global task that is preassigned to another node never mounts the fenced copy.
         let may_use_copy = task.node_id.is_empty() || task.node_id == volume.node_id;
-        let is_fenced = operation.phase() == VolumePhase::Finalizing && may_use_copy;
-        is_fenced.then(|| waiting_message(volume, operation))
-    })
+        if operation.phase() == VolumePhase::Finalizing && may_use_copy {
+            return Some(waiting_message(volume, operation));
+        }
+    }
+    None
 }
 
 /// Returns the paused or draining node on which the task restarts because an operation stopped its predecessor without
@@ -89,39 +106,47 @@ pub(crate) fn resume_node(
     task: &Task,
     volumes: &[&Volume],
 ) -> Option<String> {
-    let owner = pass.node(&volumes.first()?.node_id)?;
-    let is_usable = |volume: &&Volume| {
-        volume.node_id == owner.id
-            && replacing_operation(volume).is_none()
-            && unavailable_reason(pass.view, volume).is_none()
-    };
+    let owner = common_owner(pass, task, volumes)?;
+    if owner.availability() == NodeAvailability::Active {
+        return None;
+    }
+
     // A drain would immediately stop a job task or a task that waits for its restart delay.
     let is_delayed = task.start_after.as_ref().is_some_and(|time| to_nanos(time) > pass.now);
-    let should_resume = owner.availability() != NodeAvailability::Active
-        && !service.is_job()
-        && !is_delayed
-        && volumes.iter().all(is_usable)
-        && volumes.iter().any(|volume| resume_deadline(volume, pass.now).is_some())
-        && task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec))
-        && !siblings(pass, task).any(is_live);
+    if service.is_job() || is_delayed {
+        return None;
+    }
+
+    let has_operation_just_ended = volumes.iter().all(|v| replacing_operation(v).is_none())
+        && volumes.iter().any(|volume| resume_deadline(volume, pass.now).is_some());
+    let should_resume = has_operation_just_ended && !siblings(pass, task).any(is_live);
     should_resume.then(|| owner.id.clone())
 }
 
 /// Returns the node on which the task can run with the current copies of `volumes` while a move or restore is still
 /// copying data. Once the data has been copied, the commit is imminent and the task waits for it instead.
 pub(super) fn restart_node(pass: &Pass<'_>, task: &Task, volumes: &[&Volume]) -> Option<String> {
+    let is_copying = volumes
+        .iter()
+        .filter_map(|volume| replacing_operation(volume))
+        .any(|op| op.phase() == VolumePhase::Preparing && op.stage() == VolumeStage::Working);
+    if !is_copying {
+        return None;
+    }
+
+    let owner = common_owner(pass, task, volumes)?;
+    owner.is_available().then(|| owner.id.clone())
+}
+
+/// Returns the node with the current copies of all `volumes`, if they are available and the
+/// task's placement allows that node.
+fn common_owner<'d>(pass: &'d Pass<'_>, task: &Task, volumes: &[&Volume]) -> Option<&'d Node> {
     let owner = pass.node(&volumes.first()?.node_id)?;
-    let is_copying = |op: &VolumeOperation| {
-        op.phase() == VolumePhase::Preparing && op.stage() == VolumeStage::Working
-    };
-    let is_usable = |volume: &&Volume| {
+    let has_all_copies = volumes.iter().all(|volume| {
         volume.node_id == owner.id && unavailable_reason(pass.view, volume).is_none()
-    };
-    let can_restart = volumes.iter().any(|v| replacing_operation(v).is_some_and(is_copying))
-        && volumes.iter().all(is_usable)
-        && owner.is_available()
-        && task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec));
-    can_restart.then(|| owner.id.clone())
+    });
+    let is_allowed = task.spec.as_deref().is_some_and(|spec| matches_placement(owner, spec));
+    (has_all_copies && is_allowed).then_some(owner)
 }
 
 /// Returns the [`restart_node`] of a pending task that the restart policy created. Other tasks wait for the new copy.
@@ -141,7 +166,9 @@ pub(crate) fn describe(pass: &Pass<'_>, volumes: &[&Volume]) -> String {
     let Some(volume) = volumes.iter().find(|volume| !next_copy(volume).0.is_empty()) else {
         return "the task's volumes have no node".to_owned();
     };
-    let (name, host) = (volume.name(), hostname(pass, next_copy(volume).0));
+
+    let name = volume.name();
+    let host = hostname(pass, next_copy(volume).0);
     match replacing_operation(volume).map(VolumeOperation::kind) {
         Some(VolumeOperationKind::Move) => format!("volume {name} is moving to node {host}"),
         Some(_) => format!("volume {name} is being restored on node {host}"),

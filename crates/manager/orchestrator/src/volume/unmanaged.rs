@@ -25,12 +25,17 @@ pub(crate) fn data_node<'d>(
     slot: u64,
     name: &str,
 ) -> Option<&'d Node> {
-    let users = pass.tasks_of_service(&service.id).filter(|task| task.slot == slot);
-    let users = users.filter(|task| used_unmanaged(service, task, name));
-    let users = users.filter_map(|task| Some((task, pass.node(&task.node_id)?)));
-    let latest =
-        users.max_by_key(|(task, _)| (task.running_since.is_some(), pass.creation_order(task)));
-    latest.map(|(_, node)| node).or_else(|| inventory_node(pass, spec, name))
+    let users = pass.tasks_of_service(&service.id).filter(|task| {
+        task.slot == slot
+            && used_unmanaged(service, task, name)
+            && pass.node(&task.node_id).is_some()
+    });
+
+    // A task that was only prepared has created an empty volume, so prefer one that has run.
+    match users.max_by_key(|task| (task.running_since.is_some(), pass.creation_order(task))) {
+        Some(latest) => pass.node(&latest.node_id),
+        None => inventory_node(pass, spec, name),
+    }
 }
 
 /// Returns whether the service has used, or can run on a node with, an unmanaged volume `name`.

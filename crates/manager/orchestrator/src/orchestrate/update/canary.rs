@@ -20,19 +20,25 @@ use crate::slot::replicas;
 
 /// Applies a pending verdict or promotion, and starts and stops canary tasks. Returns the service as updated.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: Service) -> Service {
-    let current = |pass: &Pass<'_>, old: Service| pass.service(&old.id).cloned().unwrap_or(old);
-    let mut service = current(pass, service);
+    let mut service = latest(pass, service);
     if service.canary.is_some() {
         advance_state(pass, service.clone());
-        service = current(pass, service);
+        service = latest(pass, service);
     }
+
     // This depends only on the stored state, because a large plan may commit the service without all of its tasks.
     tasks::release_obsolete(pass, &service);
     if let (Some(state), Some(config)) = (&service.canary, service.canary_config()) {
         super::adopt_matching_tasks(pass, &service);
         run_step(pass, &service, state, config);
     }
-    current(pass, service)
+
+    latest(pass, service)
+}
+
+/// Returns the service with the changes that the pass has made since `service` was read.
+fn latest(pass: &Pass<'_>, service: Service) -> Service {
+    pass.service(&service.id).cloned().unwrap_or(service)
 }
 
 /// Returns the service from which regular tasks are created during a canary release, or `None` if there is no release.
@@ -43,26 +49,37 @@ pub(crate) fn stable_service(service: &Service) -> Option<Service> {
     Some(Service { spec, spec_version: service.previous_spec_version, ..service.clone() })
 }
 
+/// Moves the release to its next step, or ends it with a promotion, a pause or a rollback.
 fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
     let Some(mut state) = service.canary.take() else { return };
     if state.spec_version != service.spec_version {
         state = CanaryState { spec_version: service.spec_version, ..CanaryState::default() };
     }
+
     let is_new = state.step == 0 && state.step_started_at.is_none();
-    let is_needed = !state.promote && (!is_new || tasks::has_stable_version(pass, &service));
-    let Some(config) = service.canary_config().filter(|_| is_needed).cloned() else {
+    if state.promote || (is_new && !tasks::has_stable_version(pass, &service)) {
+        return end_steps(pass, service);
+    }
+    let Some(config) = service.canary_config().cloned() else {
         return end_steps(pass, service);
     };
+
+    // Crashing tasks fail the step without waiting for the analysis.
     let crash = tasks::excessive_failure(pass, &service);
     let verdict = if crash.is_some() { Some(CanaryVerdict::Fail) } else { stored_verdict(&state) };
-    let (number, count) = (state.step as usize + 1, config.steps.len());
+    let number = state.step as usize + 1;
+    let count = config.steps.len();
     let reason =
         format!("in canary step {number}/{count}: {}", crash.as_ref().unwrap_or(&state.reason));
+
     match verdict {
         Some(CanaryVerdict::Pass) if number >= count => return end_steps(pass, service),
         Some(CanaryVerdict::Pass) => {
-            let (spec_version, step) = (state.spec_version, state.step + 1);
-            state = CanaryState { spec_version, step, ..CanaryState::default() };
+            state = CanaryState {
+                spec_version: state.spec_version,
+                step: state.step + 1,
+                ..CanaryState::default()
+            };
         }
         Some(CanaryVerdict::InsufficientTraffic)
             if config.timeout_action() == CanaryTimeoutAction::Pause =>
@@ -79,6 +96,7 @@ fn advance_state(pass: &mut Pass<'_>, mut service: Service) {
         }
         None => {}
     }
+
     // The wait for dependencies does not count toward the timeout of the step.
     if !depends_on::is_blocked(&service) {
         state.step_started_at.get_or_insert(from_nanos(pass.now));
@@ -105,6 +123,7 @@ fn run_step(pass: &mut Pass<'_>, service: &Service, state: &CanaryState, config:
     let replicas = replicas(service);
     let target = config.step_tasks(state.step, replicas);
     tasks::scale(pass, service, target);
+
     let capacity = match tasks::serving_count(pass, service) {
         0 => 0,
         serving if serving >= target => 100,
@@ -115,10 +134,13 @@ fn run_step(pass: &mut Pass<'_>, service: &Service, state: &CanaryState, config:
         Some(CanaryVerdict::Fail) => 0,
         _ => u32::try_from(capacity).map_or(step_percent, |capacity| capacity.min(step_percent)),
     };
+
     let canary = Some(CanaryState { percent, ..state.clone() });
     let service = Service { canary, ..service.clone() };
     pass.put_service(service.clone());
-    let (number, count) = (state.step + 1, config.steps.len());
+
+    let number = state.step + 1;
+    let count = config.steps.len();
     let reason = depends_on::wait_reason(pass, &service)
         .unwrap_or_else(|| format!("canary step {number}/{count}, {step_percent}% of requests"));
     set_progress_message(pass, &service, Some(&reason));

@@ -37,6 +37,7 @@ impl RollingUpdate<'_> {
         if done_at > pass.now {
             return wakeup.request_at(done_at);
         }
+
         let (state, operation) = if self.rolling_back {
             (UpdateState::RollbackCompleted, "rollback")
         } else {
@@ -55,26 +56,32 @@ impl RollingUpdate<'_> {
         if !self.rolling_back && self.config.failure_action() == FailureAction::FailureContinue {
             return None;
         }
+
         let failed: Vec<&Task> =
             slots.iter().flat_map(|s| &s.created_tasks).filter(|t| self.is_failure(t)).collect();
         let total =
             slots.iter().filter(|s| s.needs_update || !s.created_tasks.is_empty()).count().max(1);
         #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^24")]
         let ratio = failed.len() as f32 / total as f32;
-        let too_many = ratio > self.config.max_failure_ratio;
-        failed.last().filter(|_| too_many).map(|t| t.id.clone())
+        if ratio > self.config.max_failure_ratio {
+            failed.last().map(|task| task.id.clone())
+        } else {
+            None
+        }
     }
 
     /// Returns whether the task terminated unexpectedly, before running or within the monitor period.
     fn is_failure(&self, task: &Task) -> bool {
-        let within_monitor = || match task.running_since.as_ref() {
-            None => true,
-            Some(started_at) => {
-                status_time(task).saturating_sub(to_nanos(started_at))
-                    <= nanos(self.monitor_period())
-            }
-        };
-        self_terminated(task) && (task.state() == TaskState::Rejected || within_monitor())
+        if !self_terminated(task) {
+            return false;
+        }
+        if task.state() == TaskState::Rejected {
+            return true;
+        }
+
+        let Some(started_at) = &task.running_since else { return true };
+        let run_time = status_time(task).saturating_sub(to_nanos(started_at));
+        run_time <= nanos(self.monitor_period())
     }
 
     /// Handles the failure of task `task_id`: starts a rollback if configured and possible, and otherwise pauses the update.
@@ -85,9 +92,11 @@ impl RollingUpdate<'_> {
             && self.config.failure_action() == FailureAction::FailureRollback
             && !dependents::is_dependency_restart(self.service);
         let service = self.service.clone();
+
         if rolls_back && service.previous_spec.is_some() {
             return start_rollback(pass, service, &reason);
         }
+
         let state =
             if self.rolling_back { UpdateState::RollbackPaused } else { UpdateState::UpdatePaused };
         set_status(pass, service, state, &format!("{operation} paused {reason}"));
@@ -103,12 +112,14 @@ pub fn start_rollback(pass: &mut Pass<'_>, mut service: Service, reason: &str) {
         let message = format!("update paused {reason}; cannot roll back: {obstacle}");
         return set_status(pass, service, UpdateState::UpdatePaused, &message);
     }
+
     let failed = service.clone();
     revision::roll_back_spec(&mut service, previous, from_nanos(pass.now));
     if let Err(conflict) = super::routes::restore(pass, &failed, &mut service) {
         let message = format!("update paused {reason}; cannot roll back: {conflict}");
         return set_status(pass, failed, UpdateState::UpdatePaused, &message);
     }
+
     // Do not keep the failed spec as a rollback target.
     service.previous_spec = None;
     service.canary = None;

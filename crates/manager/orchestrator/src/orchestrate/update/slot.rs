@@ -27,19 +27,42 @@ impl SlotUpdate {
         !self.old_tasks.is_empty()
             && failed.is_some_and(|t| !should_restart(t, &self.created_tasks))
     }
+
+    /// Returns whether a new task has been allowed to start while the old one is still active. A
+    /// task that a node failure or drain has stopped since then does not count.
+    pub fn is_overlapping(&self) -> bool {
+        !self.old_tasks.is_empty()
+            && self
+                .created_tasks
+                .iter()
+                .any(|task| task.should_run() && task.desired_state() > TaskState::Ready)
+    }
+
+    /// Returns the number of tasks that this update created in the slot and that have failed.
+    pub fn failure_count(&self) -> usize {
+        self.created_tasks.iter().filter(|task| self_terminated(task)).count()
+    }
+
+    pub fn is_old_task_running(&self) -> bool {
+        self.old_tasks.iter().any(|task| task.state() == TaskState::Running)
+    }
 }
 
 /// Returns the service's slots, excluding canary slots and global slots on nodes that are down. `started_index` is the store
 /// version at which the update started.
 pub fn slot_updates(pass: &Pass<'_>, service: &Service, started_index: u64) -> Vec<SlotUpdate> {
-    let global = service.is_global();
-    let unreachable = |slot: &Slot| global && pass.node(&slot.node_id).is_none_or(Node::is_down);
-    let all = tasks_by_slot(pass, &service.id).into_iter();
-    all.filter(|(slot, _)| !slot.canary && !unreachable(slot))
-        .filter_map(|(slot, tasks)| slot_update(pass, service, started_index, slot, &tasks))
-        .collect()
+    let mut updates = Vec::new();
+    for (slot, tasks) in tasks_by_slot(pass, &service.id) {
+        let is_unreachable =
+            service.is_global() && pass.node(&slot.node_id).is_none_or(Node::is_down);
+        if !slot.canary && !is_unreachable {
+            updates.extend(slot_update(pass, service, started_index, slot, &tasks));
+        }
+    }
+    updates
 }
 
+/// Classifies the tasks of a slot. Returns `None` if all of them are being removed.
 fn slot_update(
     pass: &Pass<'_>,
     service: &Service,
@@ -50,20 +73,29 @@ fn slot_update(
     let retained = tasks.iter().filter(|t| t.desired_state() < TaskState::Remove);
     let tasks: Vec<&Task> = retained.copied().collect();
     let last = tasks.last()?;
-    let active = tasks.iter().filter(|t| t.should_run());
-    let (new_tasks, old_tasks): (Vec<&Task>, Vec<&Task>) =
-        active.partition(|t| matches_spec(pass, service, t));
-    let needs_update =
-        new_tasks.is_empty() && (!old_tasks.is_empty() || !matches_spec(pass, service, last));
-    let created = tasks.iter().filter(|t| {
-        t.spec_version == service.spec_version && pass.creation_order(t) > started_index
-    });
-    let owned = |tasks: Vec<&Task>| tasks.into_iter().cloned().collect();
-    Some(SlotUpdate {
+
+    let mut update = SlotUpdate {
         slot,
-        needs_update,
-        created_tasks: owned(created.copied().collect()),
-        old_tasks: owned(old_tasks),
-        new_tasks: owned(new_tasks),
-    })
+        old_tasks: Vec::new(),
+        new_tasks: Vec::new(),
+        needs_update: false,
+        created_tasks: Vec::new(),
+    };
+    for &task in &tasks {
+        if task.should_run() {
+            if matches_spec(pass, service, task) {
+                update.new_tasks.push(task.clone());
+            } else {
+                update.old_tasks.push(task.clone());
+            }
+        }
+        if task.spec_version == service.spec_version && pass.creation_order(task) > started_index {
+            update.created_tasks.push(task.clone());
+        }
+    }
+
+    // A slot without an active task is judged by its last one, which may have failed permanently.
+    update.needs_update = update.new_tasks.is_empty()
+        && (!update.old_tasks.is_empty() || !matches_spec(pass, service, last));
+    Some(update)
 }

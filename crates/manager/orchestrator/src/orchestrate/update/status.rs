@@ -15,8 +15,11 @@ pub fn mark_started(pass: &mut Pass<'_>, service: &Service) {
 
 /// Updates the status message with the reason the update is waiting, if any.
 pub fn set_progress_message(pass: &mut Pass<'_>, service: &Service, wait_reason: Option<&str>) {
-    let suffix = wait_reason
-        .map_or_else(|| stop_first_suffix(pass, service), |reason| format!(": {reason}"));
+    let suffix = match wait_reason {
+        Some(reason) => format!(": {reason}"),
+        None => stop_first_suffix(pass, service),
+    };
+
     let mut service = service.clone();
     let Some(status) = service.update_status.as_mut() else { return };
     if status.state() == UpdateState::Updating {
@@ -32,13 +35,17 @@ pub fn stop_first_suffix(pass: &Pass<'_>, service: &Service) -> String {
     if service.update_config().is_none_or(|c| c.order() != UpdateOrder::StartFirst) {
         return String::new();
     }
+
     let tasks = pass.tasks_of_service(&service.id);
     let stop_first_task = tasks
         .filter(|t| t.spec_version == service.spec_version && !t.stop_first_reason.is_empty())
         .min_by_key(|t| (pass.creation_order(t), &t.id));
     let reason =
         exclusivity_reason(service).or(stop_first_task.map(|t| t.stop_first_reason.as_str()));
-    reason.map_or_else(String::new, |reason| format!(" (stop-first: {reason})"))
+    match reason {
+        Some(reason) => format!(" (stop-first: {reason})"),
+        None => String::new(),
+    }
 }
 
 /// Sets the service's update state and message.

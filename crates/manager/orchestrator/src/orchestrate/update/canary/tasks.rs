@@ -29,12 +29,15 @@ fn is_serving(pass: &Pass<'_>, task: &Task) -> bool {
 /// Returns whether there is a version to compare with. A service that has just been scaled up may have no tasks yet, but one
 /// whose tasks cannot run has nothing to lose, and the update is probably the fix.
 pub fn has_stable_version(pass: &Pass<'_>, service: &Service) -> bool {
-    let is_usable = |task: &Task| {
+    if regular_tasks(pass, service).next().is_none() {
+        return true;
+    }
+
+    regular_tasks(pass, service).any(|task| {
         task.should_run()
             && !matches_spec(pass, service, task)
             && task_availability(pass, task) != SlotAvailability::Vacant
-    };
-    regular_tasks(pass, service).next().is_none() || regular_tasks(pass, service).any(is_usable)
+    })
 }
 
 /// Returns the number of canary tasks that accept requests.
@@ -54,14 +57,17 @@ pub fn excessive_failure(pass: &Pass<'_>, service: &Service) -> Option<String> {
 /// Handles the canary tasks that are not part of a release in progress. The running tasks of a promoted version become regular
 /// tasks, and all others stop. Their history is kept for as long as the regular slot with the same number exists.
 pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
-    let is_obsolete = |task: &&Task| {
-        task.canary && (service.canary.is_none() || !matches_spec(pass, service, task))
-    };
-    let obsolete: Vec<Task> =
-        pass.tasks_of_service(&service.id).filter(is_obsolete).cloned().collect();
+    let obsolete: Vec<Task> = pass
+        .tasks_of_service(&service.id)
+        .filter(|task| {
+            task.canary && (service.canary.is_none() || !matches_spec(pass, service, task))
+        })
+        .cloned()
+        .collect();
     if obsolete.is_empty() {
         return;
     }
+
     let regular_slots: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
     for task in obsolete {
         if is_serving(pass, &task) && matches_spec(pass, service, &task) {
@@ -78,19 +84,23 @@ pub fn release_obsolete(pass: &mut Pass<'_>, service: &Service) {
 pub fn scale(pass: &mut Pass<'_>, service: &Service, target: u64) {
     let target = usize::try_from(target).unwrap_or(usize::MAX);
     let regular: BTreeSet<u64> = regular_tasks(pass, service).map(|task| task.slot).collect();
+
     let mut occupied: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-    // A failed task occupies its slot until the restart policy replaces it.
-    let holds_slot = |task: &&Task| {
-        task.should_run() || (self_terminated(task) && task.desired_state() < TaskState::Remove)
-    };
-    for task in canary_tasks(pass, service).filter(holds_slot) {
-        occupied.entry(task.slot).or_default().push(task.id.clone());
+    for task in canary_tasks(pass, service) {
+        // A failed task occupies its slot until the restart policy replaces it.
+        let awaits_restart = self_terminated(task) && task.desired_state() < TaskState::Remove;
+        if task.should_run() || awaits_restart {
+            occupied.entry(task.slot).or_default().push(task.id.clone());
+        }
     }
+
+    // Prefer to keep the canary slots that have a regular slot to replace.
     let mut ranked: Vec<(&u64, &Vec<String>)> = occupied.iter().collect();
     ranked.sort_by_key(|(number, _)| !regular.contains(*number));
     for id in ranked.into_iter().skip(target).flat_map(|(_, ids)| ids) {
         pass.raise_desired_state(id, TaskState::Remove);
     }
+
     // The regular slots may be created later in this pass, with the lowest free numbers.
     let numbers = regular.iter().copied().chain((1..).filter(|number| !regular.contains(number)));
     let missing = target.saturating_sub(occupied.len()).min(pass.remaining_capacity().max(1));
