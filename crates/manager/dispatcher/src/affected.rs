@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{
-    Cluster, Config, ContainerAttachment, Network, Node, Secret, Service, Task, TaskState, Volume,
+    Cluster, Config, ContainerAttachment, Network, NetworkAttachment, Node, Secret, Service, Task,
+    TaskState, Volume,
 };
 use swarm_orchestrator::lease;
 use swarm_raft_store::{Action, Change, View};
@@ -52,28 +53,15 @@ impl Affected {
     /// Records a change. `view` must include the change.
     pub(super) fn record(&mut self, view: &View, change: &Change) {
         self.certificates.extend(certificates::changed_id(change));
+
         if let Some(task) = change.object::<Task>() {
             self.record_task(view, task, change.action, change.old());
         } else if let Some(service) = change.object::<Service>() {
-            let versions = [Some(service), change.old()].into_iter().flatten();
-            self.is_urgent = true;
-            self.mark_service(&service.id, versions.flat_map(|s| service_networks(view, s)));
-            let differs = |old: &Service| old.registry_auth != service.registry_auth;
-            // Revoke a removed service's credentials immediately; later task changes no longer reference them.
-            let is_removed = change.action == Action::Removed && service.registry_auth.is_some();
-            if is_removed || change.old().is_some_and(differs) {
-                self.nodes_with_local_changes
-                    .extend(view.tasks_by_service(&service.id).map(|t| t.node_id.clone()));
-            }
+            self.record_service(view, service, change.action, change.old());
         } else if let Some(node) = change.object::<Node>() {
             self.record_node(view, node, change.action, change.old());
         } else if let Some(cluster) = change.object::<Cluster>() {
-            self.all_sessions = true;
-            let secrets = |c: &Cluster| c.keys.as_ref().map(|c| c.tunnel_secrets.clone());
-            self.all_nodes_have_local_changes |= change.old().and_then(secrets) != secrets(cluster);
-            // The location or credentials of a backup target may have changed.
-            let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());
-            self.nodes_with_local_changes.extend(operations.map(|op| op.node_id.clone()));
+            self.record_cluster(view, cluster, change.old());
         } else if let Some(volume) = change.object::<Volume>() {
             self.record_volume(volume, change.action, change.old());
         } else {
@@ -87,51 +75,99 @@ impl Affected {
         }
     }
 
+    fn record_service(
+        &mut self,
+        view: &View,
+        service: &Service,
+        action: Action,
+        old: Option<&Service>,
+    ) {
+        self.is_urgent = true;
+        let networks = versions(old, service).flat_map(|service| service_networks(view, service));
+        self.mark_service(&service.id, networks);
+
+        // Once the service is gone, its tasks count as self-contained, so their changes would never
+        // make a node drop the credentials.
+        let revokes_auth = action == Action::Removed && service.registry_auth.is_some();
+        if revokes_auth || old.is_some_and(|old| old.registry_auth != service.registry_auth) {
+            let nodes = view.tasks_by_service(&service.id).map(|task| task.node_id.clone());
+            self.nodes_with_local_changes.extend(nodes);
+        }
+    }
+
+    fn record_cluster(&mut self, view: &View, cluster: &Cluster, old: Option<&Cluster>) {
+        self.all_sessions = true;
+
+        let old_secrets = old.and_then(|old| old.keys.as_ref()).map(|keys| &keys.tunnel_secrets);
+        let new_secrets = cluster.keys.as_ref().map(|keys| &keys.tunnel_secrets);
+        self.all_nodes_have_local_changes |= old_secrets != new_secrets;
+
+        // The location or credentials of a backup target may have changed.
+        let operations = view.all::<Volume>().filter_map(|volume| volume.operation.as_ref());
+        self.nodes_with_local_changes.extend(operations.map(|op| op.node_id.clone()));
+    }
+
     fn record_task(&mut self, view: &View, task: &Task, action: Action, old: Option<&Task>) {
-        let removed = action == Action::Removed;
-        let is_same_assignment = |old: &Task| {
-            (old.desired_state, old.is_terminal(), &old.node_id, &old.networks)
-                == (task.desired_state, task.is_terminal(), &task.node_id, &task.networks)
-                && old.volumes == task.volumes
-                && is_routable(view, old) == is_routable(view, task)
-        };
-        if removed || !old.is_some_and(is_same_assignment) {
-            let nodes = old.into_iter().chain([task]).map(|t| t.node_id.clone());
-            if old.into_iter().chain([task]).any(lease::is_singleton) {
-                self.nodes_with_lease_changes.extend(nodes.clone());
-            }
-            if old.into_iter().chain([task]).all(|task| is_self_contained(view, task)) {
-                self.has_task_updates |= old.is_some_and(|old| old.state() >= TaskState::Assigned);
-                for node in nodes {
-                    self.tasks_by_node.entry(node).or_default().insert(task.id.clone());
-                }
-            } else {
-                self.nodes_with_local_changes.extend(nodes);
-            }
+        let is_removed = action == Action::Removed;
+        if is_removed || !old.is_some_and(|old| is_same_assignment(view, old, task)) {
+            self.record_task_assignment(view, task, old);
         }
-        if old.into_iter().chain([task]).all(|task| task.networks.is_empty()) {
-            return;
+        if versions(old, task).any(|task| !task.networks.is_empty()) {
+            self.record_task_routing(view, task, is_removed, old);
         }
-        let state = |t: &Task| (is_ready(view, t), is_starting(view, t), t.canary);
-        let routing_state = |t: &Task| (is_routable(view, t), state(t), t.networks.clone());
-        let before = old.map(routing_state).filter(|(routable, ..)| *routable);
-        let after = Some(routing_state(task)).filter(|(routable, ..)| *routable && !removed);
+    }
+
+    /// Records the effect of a task change on the node that runs it.
+    fn record_task_assignment(&mut self, view: &View, task: &Task, old: Option<&Task>) {
+        let nodes = versions(old, task).map(|task| task.node_id.clone());
+        if versions(old, task).any(lease::is_singleton) {
+            self.nodes_with_lease_changes.extend(nodes.clone());
+        }
+
+        if versions(old, task).all(|task| is_self_contained(view, task)) {
+            self.has_task_updates |= old.is_some_and(|old| old.state() >= TaskState::Assigned);
+            for node in nodes {
+                self.tasks_by_node.entry(node).or_default().insert(task.id.clone());
+            }
+        } else {
+            self.nodes_with_local_changes.extend(nodes);
+        }
+    }
+
+    /// Records the effect of a task change on the nodes that route traffic to it.
+    fn record_task_routing(
+        &mut self,
+        view: &View,
+        task: &Task,
+        is_removed: bool,
+        old: Option<&Task>,
+    ) {
         // A task that may start now must find the services that it depends on.
         self.is_urgent |= old.is_some_and(|old| old.desired_state != task.desired_state);
-        if before != after {
-            let can_wait = !removed && old.is_some_and(|old| is_progress(view, old, task));
-            self.is_urgent |= !can_wait;
-            self.mark_task(task);
-            // Also update the task's previous networks.
-            let previous = old.filter(|old| old.networks != task.networks);
-            previous.into_iter().for_each(|old| self.mark_task(old));
+
+        let before = old.and_then(|old| RoutingState::of(view, old));
+        let after = if is_removed { None } else { RoutingState::of(view, task) };
+        if before == after {
+            return;
+        }
+
+        let can_wait = !is_removed && old.is_some_and(|old| is_progress(view, old, task));
+        self.is_urgent |= !can_wait;
+        self.mark_task(task);
+
+        // The nodes on a network that the task has left must drop its backend.
+        if let Some(old) = old
+            && old.networks != task.networks
+        {
+            self.mark_task(old);
         }
     }
 
     fn record_volume(&mut self, new: &Volume, action: Action, old: Option<&Volume>) {
-        let is_same = |old: &Volume| volume::assigned_fields(old) == volume::assigned_fields(new);
-        if action != Action::Updated || !old.is_some_and(is_same) {
-            let nodes = old.into_iter().chain([new]).flat_map(Volume::involved_nodes);
+        let is_unchanged = action == Action::Updated
+            && old.is_some_and(|old| volume::assigned_fields(old) == volume::assigned_fields(new));
+        if !is_unchanged {
+            let nodes = versions(old, new).flat_map(Volume::involved_nodes);
             self.nodes_with_local_changes.extend(nodes.map(str::to_owned));
         }
     }
@@ -152,28 +188,37 @@ impl Affected {
         if action == Action::Updated && old.is_some_and(|old| only_volumes_differ(old, node)) {
             return;
         }
+
+        // The session message of every node lists the managers.
         self.sessions.insert(node.id.clone());
-        self.all_sessions |=
-            node.manager_status.is_some() || old.is_some_and(|o| o.manager_status.is_some());
-        if peer_list::differs(old, Some(node).filter(|_| action != Action::Removed)) {
+        self.all_sessions |= versions(old, node).any(|node| node.manager_status.is_some());
+
+        let current = (action != Action::Removed).then_some(node);
+        if peer_list::differs(old, current) {
             self.is_urgent = true;
             self.changed_peers.insert(node.id.clone());
         }
+
         if old.is_none_or(|o| o.attachments != node.attachments)
             || old.is_some_and(|old| is_proxy_node(view, old) != is_proxy_node(view, node))
         {
             self.nodes_to_recompute.insert(node.id.clone());
         }
+
+        // The state of a node decides whether its tasks are routable.
         if action != Action::Updated || old.is_some_and(|o| o.is_down() != node.is_down()) {
             self.is_urgent = true;
-            view.tasks_by_node(&node.id).for_each(|task| self.mark_task(task));
+            for task in view.tasks_by_node(&node.id) {
+                self.mark_task(task);
+            }
         }
+
+        // Attached containers are published as a service whose ID is that of the node.
         if attachment_state(node) != old.map_or((false, &[][..]), attachment_state)
             || action != Action::Updated
         {
             self.is_urgent = true;
-            let attachments =
-                old.into_iter().chain([node]).flat_map(|node| &node.container_attachments);
+            let attachments = versions(old, node).flat_map(|node| &node.container_attachments);
             self.mark_service(
                 &node.id,
                 attachments.map(|attachment| attachment.network_id.clone()),
@@ -193,6 +238,7 @@ impl Affected {
         {
             return None;
         }
+
         let sets = [
             &self.nodes_with_local_changes,
             &self.nodes_with_lease_changes,
@@ -207,31 +253,41 @@ impl Affected {
         if self.nodes_to_recompute.contains(node_id) {
             return Scope::all();
         }
-        // Most changes affect only the tasks of a node.
-        let is_shared = !self.services.is_empty()
-            || !self.http.services.is_empty()
-            || !self.certificates.is_empty();
-        let node = is_shared.then(|| view.get::<Node>(node_id)).flatten();
-        let attachments = node.map_or(&[][..], |n| &n.attachments);
-        let ingress = is_shared.then(|| ingress_network(view)).flatten().map(|n| n.id.as_str());
-        let is_attached = |id: &String| {
-            Some(id.as_str()) == ingress || attachments.iter().any(|a| a.network_id == *id)
-        };
-        let affected =
-            self.services.iter().filter(|(_, networks)| networks.iter().any(is_attached));
-        let is_proxy = node.is_some_and(|node| is_proxy_node(view, node));
-        let routed = self.http.services.iter().filter(|_| is_proxy);
-        Scope {
-            all: false,
+
+        let mut scope = Scope {
             node_assignments: self.all_nodes_have_local_changes
                 || self.nodes_with_local_changes.contains(node_id),
             lease_changed: self.nodes_with_lease_changes.contains(node_id),
             tasks: self.tasks_by_node.get(node_id).cloned().unwrap_or_default(),
-            services: affected.map(|(id, _)| id).chain(routed).cloned().collect(),
             http: self.http.all,
-            certificates: self.certificates.iter().filter(|_| is_proxy).cloned().collect(),
             peers: self.changed_peers.iter().any(|id| id != node_id),
+            ..Scope::default()
+        };
+
+        // Most changes affect only the tasks of a node, and need none of the lookups below.
+        if self.services.is_empty() && self.http.services.is_empty() && self.certificates.is_empty()
+        {
+            return scope;
         }
+
+        let node = view.get::<Node>(node_id);
+        let attachments = node.map_or(&[][..], |node| &node.attachments);
+        let ingress_id = ingress_network(view).map(|network| &network.id);
+        for (service_id, networks) in &self.services {
+            let is_on_network = networks.iter().any(|id| {
+                Some(id) == ingress_id || attachments.iter().any(|a| a.network_id == *id)
+            });
+            if is_on_network {
+                scope.services.insert(service_id.clone());
+            }
+        }
+
+        if node.is_some_and(|node| is_proxy_node(view, node)) {
+            scope.services.extend(self.http.services.iter().cloned());
+            scope.certificates.clone_from(&self.certificates);
+        }
+
+        scope
     }
 
     /// Returns whether this node's session message may have changed.
@@ -240,13 +296,53 @@ impl Affected {
     }
 }
 
+/// The properties of a task that the endpoints of its service depend on.
+#[derive(PartialEq)]
+struct RoutingState<'a> {
+    is_ready: bool,
+    is_starting: bool,
+    canary: bool,
+    networks: &'a [NetworkAttachment],
+}
+
+impl<'a> RoutingState<'a> {
+    /// Returns `None` if the task is not routable, and therefore in no endpoint.
+    fn of(view: &View, task: &'a Task) -> Option<Self> {
+        is_routable(view, task).then(|| RoutingState {
+            is_ready: is_ready(view, task),
+            is_starting: is_starting(view, task),
+            canary: task.canary,
+            networks: &task.networks,
+        })
+    }
+}
+
+/// Returns the version of an object before a change, if any, and the version after it.
+fn versions<'a, T>(old: Option<&'a T>, new: &'a T) -> impl Iterator<Item = &'a T> + Clone {
+    old.into_iter().chain([new])
+}
+
+/// Returns whether the task's node need not be sent the change.
+fn is_same_assignment(view: &View, old: &Task, new: &Task) -> bool {
+    old.desired_state == new.desired_state
+        && old.is_terminal() == new.is_terminal()
+        && old.node_id == new.node_id
+        && old.networks == new.networks
+        && old.volumes == new.volumes
+        && is_routable(view, old) == is_routable(view, new)
+}
+
 /// Returns whether a task has only advanced towards ready or terminal, so that no connection fails if the nodes learn of
 /// it later: it has no new address, and no backend of an existing service is withdrawn.
 fn is_progress(view: &View, old: &Task, new: &Task) -> bool {
-    let eligibility = |task: &Task| (is_ready(view, task), is_starting(view, task));
-    let is_withdrawn = eligibility(new) < eligibility(old);
+    // A ready task ranks above a starting one, which ranks above any other.
+    let rank_before = (is_ready(view, old), is_starting(view, old));
+    let rank_after = (is_ready(view, new), is_starting(view, new));
+    let is_withdrawn = rank_after < rank_before;
+
     is_routable(view, old)
-        && (old.canary, &old.networks) == (new.canary, &new.networks)
+        && old.canary == new.canary
+        && old.networks == new.networks
         && !has_static_address(new)
         && !(is_withdrawn && view.get::<Service>(&new.service_id).is_some())
 }

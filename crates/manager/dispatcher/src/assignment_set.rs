@@ -54,6 +54,7 @@ impl AssignmentSet {
     ) -> AssignmentsMessage {
         self.digests = desired.iter_mut().map(|(key, item)| (key.clone(), digest(item))).collect();
         self.version += 1;
+
         let (shared_changes, exclude_self) = self.peer_changes(peers);
         AssignmentsMessage {
             r#type: Type::Complete.into(),
@@ -87,16 +88,9 @@ impl AssignmentSet {
     ) -> Vec<AssignmentsMessage> {
         let (shared_changes, exclude_self) =
             if scope.all || scope.peers { self.peer_changes(peers) } else { Default::default() };
-        let is_stale = |key: &&AssignmentKey| scope.covers(key) && !desired.contains_key(*key);
-        let is_http = scope.http || !scope.certificates.is_empty();
-        let mut removed: Vec<AssignmentKey> =
-            if scope.all || scope.node_assignments || is_http || !scope.services.is_empty() {
-                self.digests.keys().filter(is_stale).cloned().collect()
-            } else {
-                let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));
-                tasks.filter(|key| is_stale(&key) && self.digests.contains_key(key)).collect()
-            };
+        let mut removed = self.stale_keys(scope, &desired);
         removed.sort_unstable_by(|a, b| b.cmp(a));
+
         let mut changes = Vec::with_capacity(desired.len());
         changes.extend(exclude_self);
         for (key, mut item) in desired {
@@ -105,22 +99,52 @@ impl AssignmentSet {
                 changes.push(update_change(item));
             }
         }
+
         for key in removed {
             self.digests.remove(&key);
             let assignment = Some(removal_assignment(&key));
             changes.push(AssignmentChange { action: Action::Remove.into(), assignment });
         }
+
         self.split_into_messages(shared_changes, changes)
+    }
+
+    /// Returns the keys within `scope` that were sent but are no longer in `desired`.
+    fn stale_keys(
+        &self,
+        scope: &Scope,
+        desired: &BTreeMap<AssignmentKey, Assignment>,
+    ) -> Vec<AssignmentKey> {
+        let covers_only_tasks = !scope.all
+            && !scope.node_assignments
+            && !scope.http
+            && scope.certificates.is_empty()
+            && scope.services.is_empty();
+
+        // In this common case, look up the few changed tasks instead of scanning all assignments.
+        if covers_only_tasks {
+            let tasks = scope.tasks.iter().map(|id| AssignmentKey::Task(id.clone()));
+            return tasks
+                .filter(|key| !desired.contains_key(key) && self.digests.contains_key(key))
+                .collect();
+        }
+
+        self.digests
+            .keys()
+            .filter(|key| scope.covers(key) && !desired.contains_key(*key))
+            .cloned()
+            .collect()
     }
 
     /// Returns whether the set of networks in `desired` differs from the set that was sent.
     pub(super) fn networks_differ(&self, desired: &BTreeMap<AssignmentKey, Assignment>) -> bool {
-        let is_network = |key: &&AssignmentKey| matches!(key, AssignmentKey::Network(_));
-        let sent_count = self.digests.keys().filter(is_network).count();
-        let networks = || desired.keys().filter(is_network);
-        networks().count() != sent_count || !networks().all(|key| self.digests.contains_key(key))
+        let sent_count = self.digests.keys().filter(|key| key.is_network()).count();
+        let mut networks = desired.keys().filter(|key| key.is_network());
+        networks.clone().count() != sent_count
+            || networks.any(|key| !self.digests.contains_key(key))
     }
 
+    /// Packs the changes, in order, into messages of at most [`MAX_MESSAGE_BYTES`].
     fn split_into_messages(
         &mut self,
         shared_changes: Bytes,
@@ -129,12 +153,15 @@ impl AssignmentSet {
         let mut messages: Vec<AssignmentsMessage> = Vec::new();
         let mut remaining = MAX_MESSAGE_BYTES.saturating_sub(shared_changes.len());
         let size: usize = changes.iter().map(Message::encoded_len).sum();
+
         if shared_changes.is_empty() && !changes.is_empty() && size <= remaining {
             return vec![AssignmentsMessage { changes, ..self.next_message() }];
         }
+
         if !shared_changes.is_empty() {
             messages.push(AssignmentsMessage { shared_changes, ..self.next_message() });
         }
+
         for change in changes {
             let size = change.encoded_len();
             if size > remaining || messages.is_empty() {
@@ -146,6 +173,7 @@ impl AssignmentSet {
                 message.changes.push(change);
             }
         }
+
         messages
     }
 
@@ -172,12 +200,22 @@ fn digest(item: &mut Assignment) -> u64 {
     let mut hasher = DefaultHasher::new();
     match &mut item.item {
         Some(assignment::Item::Task(task)) => {
-            let state = (task.meta.take(), task.status.take(), take(&mut task.spec_version));
-            let times = (task.start_after.take(), task.running_since.take());
+            // Take the fields out and put them back, which is cheaper than cloning the task.
+            let meta = task.meta.take();
+            let status = task.status.take();
+            let spec_version = take(&mut task.spec_version);
+            let start_after = task.start_after.take();
+            let running_since = task.running_since.take();
             let canary = take(&mut task.canary);
+
             hasher.write(&task.encode_to_vec());
-            (task.meta, task.status, task.spec_version) = state;
-            ((task.start_after, task.running_since), task.canary) = (times, canary);
+
+            task.meta = meta;
+            task.status = status;
+            task.spec_version = spec_version;
+            task.start_after = start_after;
+            task.running_since = running_since;
+            task.canary = canary;
         }
         _ => hasher.write(&item.encode_to_vec()),
     }

@@ -44,6 +44,12 @@ pub enum AssignmentKey {
     Task(String),
 }
 
+impl AssignmentKey {
+    pub(super) fn is_network(&self) -> bool {
+        matches!(self, AssignmentKey::Network(_))
+    }
+}
+
 /// The subset of a node's assignments that may have changed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Scope {
@@ -113,6 +119,7 @@ pub(super) fn assignments_in_scope(
 ) -> BTreeMap<AssignmentKey, Assignment> {
     endpoints.advance(view);
     let Some(node) = view.get::<Node>(node_id) else { return BTreeMap::new() };
+
     let mut assignments = BTreeMap::new();
     let tasks = scope.tasks.iter().filter_map(|id| view.get::<Task>(id));
     for task in tasks.filter(|task| task.node_id == node_id) {
@@ -124,18 +131,25 @@ pub(super) fn assignments_in_scope(
     if !scope.all && !scope.node_assignments && scope.services.is_empty() {
         return assignments;
     }
+
     let networks = node_networks(view, node);
     if scope.all || scope.node_assignments {
         add_node_assignments(view, node, &networks, &mut assignments);
     }
+
     if scope.all {
-        let extra_ids =
-            endpoints.removed_services().into_iter().chain(endpoints.nodes_with_containers());
-        let services = view.all::<Service>().map(|s| s.id.clone()).chain(extra_ids);
-        services.for_each(|id| add_endpoints(endpoints, &id, &networks, &mut assignments));
-        return assignments;
+        let mut ids: Vec<String> = view.all::<Service>().map(|s| s.id.clone()).collect();
+        ids.extend(endpoints.removed_services());
+        ids.extend(endpoints.nodes_with_containers());
+        for id in &ids {
+            add_endpoints(endpoints, id, &networks, &mut assignments);
+        }
+    } else {
+        for id in &scope.services {
+            add_endpoints(endpoints, id, &networks, &mut assignments);
+        }
     }
-    scope.services.iter().for_each(|id| add_endpoints(endpoints, id, &networks, &mut assignments));
+
     assignments
 }
 
@@ -144,6 +158,7 @@ pub(super) fn node_networks(view: &View, node: &Node) -> BTreeSet<String> {
     let attached = node.attachments.iter().map(|a| &*a.network_id);
     let live = view.tasks_by_node(&node.id).filter(|t| !t.is_terminal());
     let used = live.flat_map(|t| t.networks.iter().map(|a| &*a.network_id));
+
     // Hundreds of tasks share a few networks.
     let networks: BTreeSet<&str> =
         attached.chain(used).chain(ingress_network(view).map(|n| &*n.id)).collect();
@@ -163,7 +178,9 @@ fn add_node_assignments(
         }
         add_task(task, assignments);
     }
+
     add_volumes(view, &node.id, view.all::<Volume>().chain(view.pending_delete()), assignments);
+
     if let Some(keys) = view.cluster().and_then(|c| c.keys.as_ref()) {
         let secrets = keys.tunnel_secrets.clone();
         assignments.insert(
@@ -171,8 +188,9 @@ fn add_node_assignments(
             to_assignment(assignment::Item::Tunnel(TunnelAssignment { secrets })),
         );
     }
+
     for network in networks.iter().filter_map(|id| view.get_including_deleted::<Network>(id)) {
-        let address = node.attachments.iter().find(|a| a.network_id == network.id);
+        let attachment = node.attachments.iter().find(|a| a.network_id == network.id);
         let item = assignment::Item::Network(NetworkAssignment {
             id: network.id.clone(),
             name: network.spec_name().to_owned(),
@@ -183,7 +201,7 @@ fn add_node_assignments(
             extra_subnets: network.extra_subnets.clone(),
             subnet6: network.subnet6.clone(),
             gateway6: network.gateway6.clone(),
-            node_address: address.map_or_else(String::new, |a| a.address.clone()),
+            node_address: attachment.map(|a| a.address.clone()).unwrap_or_default(),
         });
         assignments.insert(AssignmentKey::Network(network.id.clone()), to_assignment(item));
     }
@@ -232,11 +250,14 @@ fn registry_auth<'a>(view: &'a View, task: &Task) -> Option<&'a RegistryAuth> {
 pub(super) fn is_self_contained(view: &View, task: &Task) -> bool {
     let container = task.spec.as_ref().and_then(|s| s.container.as_ref());
     let mounts_files = container.is_some_and(|c| !c.secrets.is_empty() || !c.configs.is_empty());
-    let attached = || view.get::<Node>(&task.node_id).map_or(&[][..], |node| &node.attachments);
-    let is_attached = |id: &String| attached().iter().any(|a| a.network_id == *id);
-    !mounts_files
-        && registry_auth(view, task).is_none()
-        && task.networks.iter().all(|network| is_attached(&network.network_id))
+    if mounts_files || registry_auth(view, task).is_some() {
+        return false;
+    }
+
+    task.networks.iter().all(|network| {
+        let node = view.get::<Node>(&task.node_id);
+        node.is_some_and(|node| node.attachments.iter().any(|a| a.network_id == network.network_id))
+    })
 }
 
 /// Adds only the secrets and configs that the task mounts.
@@ -246,24 +267,32 @@ fn add_secrets_and_configs(
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
     let Some(container) = task.spec.as_ref().and_then(|s| s.container.as_ref()) else { return };
+
     for id in container.secrets.iter().map(|r| &r.secret_id) {
         let key = AssignmentKey::Secret(id.clone());
         let Some(secret) = view.get::<Secret>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = secret.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
-            let (id, data) = (id.clone(), spec.data);
-            to_assignment(assignment::Item::Secret(SecretAssignment { id, data, is_template }))
+            to_assignment(assignment::Item::Secret(SecretAssignment {
+                id: id.clone(),
+                data: spec.data,
+                is_template,
+            }))
         });
     }
+
     for id in container.configs.iter().map(|r| &r.config_id) {
         let key = AssignmentKey::Config(id.clone());
         let Some(config) = view.get::<Config>(id) else { continue };
         assignments.entry(key).or_insert_with(|| {
             let spec = config.spec.clone().unwrap_or_default();
             let is_template = !spec.template_driver.is_empty();
-            let (id, data) = (id.clone(), spec.data);
-            to_assignment(assignment::Item::Config(ConfigAssignment { id, data, is_template }))
+            to_assignment(assignment::Item::Config(ConfigAssignment {
+                id: id.clone(),
+                data: spec.data,
+                is_template,
+            }))
         });
     }
 }
@@ -274,8 +303,7 @@ fn add_endpoints(
     networks: &BTreeSet<String>,
     assignments: &mut BTreeMap<AssignmentKey, Assignment>,
 ) {
-    let is_local = |e: &EndpointAssignment| networks.contains(&e.network_id);
-    for endpoint in endpoints.get(service_id).iter().filter(|e| is_local(e)) {
+    for endpoint in endpoints.get(service_id).iter().filter(|e| networks.contains(&e.network_id)) {
         let key = AssignmentKey::Endpoint(service_id.to_owned(), endpoint.network_id.clone());
         assignments.insert(key, to_assignment(assignment::Item::Endpoint(endpoint.clone())));
     }

@@ -19,6 +19,7 @@ pub(super) fn add_assignments(
     } else {
         scope.certificates.iter().filter_map(|id| view.get::<Certificate>(id)).collect()
     };
+
     for certificate in certificates {
         let (served, challenge) = assigned(certificate);
         if let Some(served) = served {
@@ -32,12 +33,14 @@ pub(super) fn add_assignments(
     }
 }
 
+/// Returns what the proxies receive of a certificate: the chain to serve and a pending challenge.
 fn assigned(
     certificate: &Certificate,
 ) -> (Option<CertificateAssignment>, Option<&ChallengeAssignment>) {
     if certificate.unused_since.is_some() {
         return (None, None);
     }
+
     let served = certificate.current.as_ref().map(|current| CertificateAssignment {
         id: certificate.id.clone(),
         hosts: vec![certificate.host().to_owned()],

@@ -17,10 +17,15 @@ const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Waits until the reachable proxies serve the stored challenges. Returns whether at least one does.
 pub(super) async fn publish_challenges(shared: &Shared) -> bool {
     let view = shared.store.view();
-    let has_challenge = |c: &&Certificate| c.order.iter().any(|order| order.response.is_some());
-    let certificates =
-        view.all::<Certificate>().filter(has_challenge).map(|c| c.id.clone()).collect();
+    let certificates = view
+        .all::<Certificate>()
+        .filter(|certificate| {
+            certificate.order.as_ref().is_some_and(|order| order.response.is_some())
+        })
+        .map(|certificate| certificate.id.clone())
+        .collect();
     let scope = Scope { certificates, ..Scope::default() };
+
     let proxies = view.all::<Node>().filter(|node| is_proxy_node(&view, node));
     let waits: Vec<_> = proxies.map(|node| publish_to(shared, node.id.clone(), &scope)).collect();
     join_all(waits).await.contains(&true)

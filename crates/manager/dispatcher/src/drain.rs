@@ -33,15 +33,17 @@ pub(super) async fn wait_drained(
     if !view.tasks_by_node(node_id).any(|task| task.service_id == request.service_id) {
         return false;
     }
+
     let caller_networks = node_networks(&view, caller);
     let networks: BTreeSet<&String> =
         request.network_ids.iter().filter(|id| caller_networks.contains(*id)).collect();
-    let is_attached =
-        |node: &&Node| node_networks(&view, node).iter().any(|id| networks.contains(id));
-    let affected = view.all::<Node>().filter(is_attached).map(|node| node.id.as_str());
+    let affected = view
+        .all::<Node>()
+        .filter(|node| node_networks(&view, node).iter().any(|id| networks.contains(id)));
+
     let services = BTreeSet::from([request.service_id.clone()]);
     let scope = Scope { services, ..Scope::default() };
-    let nodes = affected.map(|node| drain_node(shared, node, &scope, &request.task_id));
+    let nodes = affected.map(|node| drain_node(shared, &node.id, &scope, &request.task_id));
     join_all(nodes).await.contains(&true)
 }
 
@@ -49,6 +51,7 @@ pub(super) async fn wait_drained(
 /// flight or in its HTTP proxy.
 async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str) -> bool {
     wait_applied(shared, node_id, scope).await;
+
     let Some(session) = shared.sessions.get(node_id) else {
         // The node's report was lost with its session.
         return shared.store.view().get::<Node>(node_id).is_some_and(|node| !node.is_down());
@@ -59,7 +62,9 @@ async fn drain_node(shared: &Shared, node_id: &str, scope: &Scope, task_id: &str
 /// Forces the node's assignments for `scope` to be recomputed and waits until the node has applied them.
 pub(super) async fn wait_applied(shared: &Shared, node_id: &str, scope: &Scope) {
     while let Some(session) = wait_for_session(shared, node_id).await {
-        if session.wait_settled(session.queue_changes(scope.clone())).await {
+        // If the session closes first, the wait is repeated with the node's next session.
+        let change = session.queue_changes(scope.clone());
+        if session.wait_settled(change).await {
             return;
         }
     }
@@ -72,7 +77,10 @@ async fn wait_for_session(shared: &Shared, node_id: &str) -> Option<Arc<Session>
         if session.is_some() {
             return session;
         }
-        shared.store.view().get::<Node>(node_id).filter(|node| !node.is_down())?;
+
+        if shared.store.view().get::<Node>(node_id).is_none_or(Node::is_down) {
+            return None;
+        }
         sleep(POLL_INTERVAL).await;
     }
 }

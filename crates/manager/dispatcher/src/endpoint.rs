@@ -35,43 +35,62 @@ impl EndpointCache {
         if self.view.ptr_eq(view) {
             return;
         }
+
         let before = std::mem::replace(&mut self.view, view.clone());
         self.track_removed_services(&before);
         self.track_nodes_with_containers(&before);
+
         if self.by_service.is_empty() {
             return;
         }
         if view.changes_since::<Network>(&before).next().is_some() {
             return self.by_service.clear();
         }
+
         for (old, new) in view.changes_since::<Service>(&before) {
-            old.or(new).iter().for_each(|service| self.invalidate(&service.id));
+            if let Some(service) = old.or(new) {
+                self.invalidate(&service.id);
+            }
         }
+
         for (old, new) in view.changes_since::<Task>(&before) {
             let old_backends = old.into_iter().flat_map(|task| task_backends(&before, task));
-            if !old_backends.eq(new.into_iter().flat_map(|task| task_backends(view, task))) {
-                old.iter().chain(&new).for_each(|task| self.invalidate(&task.service_id));
+            let new_backends = new.into_iter().flat_map(|task| task_backends(view, task));
+            if !old_backends.eq(new_backends) {
+                for task in old.into_iter().chain(new) {
+                    self.invalidate(&task.service_id);
+                }
             }
         }
+
         for (old, new) in view.changes_since::<Node>(&before) {
+            let Some(node) = old.or(new) else { continue };
             if old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down) {
-                let id = old.or(new).map_or("", |node| &node.id);
-                view.tasks_by_node(id).for_each(|task| self.invalidate(&task.service_id));
+                for task in view.tasks_by_node(&node.id) {
+                    self.invalidate(&task.service_id);
+                }
             }
+
             // The node's attached containers may have changed.
-            old.or(new).iter().for_each(|node| self.invalidate(&node.id));
+            self.invalidate(&node.id);
         }
     }
 
     fn track_removed_services(&mut self, before: &View) {
         let view = &self.view;
+
+        // A service that was removed before the first view is known only from its tasks.
         if before.version() == 0 {
             let owners = view.first_task_per_service().map(|task| &task.service_id);
             let removed = owners.filter(|id| view.get::<Service>(id).is_none());
             return self.removed_services.extend(removed.cloned());
         }
-        let removed = view.changes_since::<Service>(before).filter(|(_, new)| new.is_none());
-        self.removed_services.extend(removed.filter_map(|(old, _)| Some(old?.id.clone())));
+
+        for change in view.changes_since::<Service>(before) {
+            if let (Some(removed), None) = change {
+                self.removed_services.insert(removed.id.clone());
+            }
+        }
     }
 
     fn track_nodes_with_containers(&mut self, before: &View) {
@@ -79,8 +98,11 @@ impl EndpointCache {
             if let Some(node) = old {
                 self.nodes_with_containers.remove(&node.id);
             }
-            let hosts = new.filter(|node| !node.container_attachments.is_empty());
-            self.nodes_with_containers.extend(hosts.map(|node| node.id.clone()));
+            if let Some(node) = new
+                && !node.container_attachments.is_empty()
+            {
+                self.nodes_with_containers.insert(node.id.clone());
+            }
         }
     }
 
@@ -93,8 +115,8 @@ impl EndpointCache {
     pub(super) fn removed_services(&mut self) -> Vec<String> {
         let view = &self.view;
         // Include tasks on unreachable nodes, which may recover before the tasks are orphaned.
-        let live = |id: &String| view.tasks_by_service(id).any(|task| !task.is_terminal());
-        self.removed_services.retain(live);
+        self.removed_services
+            .retain(|id| view.tasks_by_service(id).any(|task| !task.is_terminal()));
         self.removed_services.iter().cloned().collect()
     }
 
@@ -107,6 +129,7 @@ impl EndpointCache {
         if let Some(cached) = self.by_service.get(service_id) {
             return Arc::clone(cached);
         }
+
         let endpoints = match find_service(&self.view, service_id) {
             Some(service) => service_endpoints(&self.view, &service),
             None if self.nodes_with_containers.contains(service_id) => {
@@ -114,6 +137,7 @@ impl EndpointCache {
             }
             None => return Arc::default(),
         };
+
         let endpoints: Arc<[EndpointAssignment]> = endpoints.into();
         self.by_service.insert(service_id.to_owned(), Arc::clone(&endpoints));
         endpoints
@@ -126,6 +150,7 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
     if let Some(service) = view.get::<Service>(service_id) {
         return Some(Cow::Borrowed(service));
     }
+
     let latest = view.tasks_by_service(service_id).filter(|task| is_routable(view, task)).last()?;
     let endpoint = latest.endpoint.clone().map(|mut endpoint| {
         // The ports may already belong to another service.
@@ -138,12 +163,14 @@ fn find_service<'a>(view: &'a View, service_id: &str) -> Option<Cow<'a, Service>
         endpoint: endpoint.as_ref().and_then(|endpoint| endpoint.spec.clone()),
         ..ServiceSpec::default()
     };
+
     let id = service_id.to_owned();
     let is_scoped = view.tasks_by_service(service_id).any(|task| task.dns_scoped);
     let dns_scope = is_scoped.then(DnsScope::default);
     Some(Cow::Owned(Service { id, spec: Some(spec), endpoint, dns_scope, ..Service::default() }))
 }
 
+/// Returns the service's endpoint on each of its networks, ordered by network ID.
 pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignment> {
     let mut backends: BTreeMap<String, Vec<Backend>> = BTreeMap::new();
     for (network_id, backend) in
@@ -151,11 +178,16 @@ pub fn service_endpoints(view: &View, service: &Service) -> Vec<EndpointAssignme
     {
         backends.entry(network_id.to_owned()).or_default().push(backend);
     }
-    if view.tasks_by_service(&service.id).any(has_static_address) {
-        backends.values_mut().for_each(|backends| remove_superseded(view, backends));
+
+    let has_static_addresses = view.tasks_by_service(&service.id).any(has_static_address);
+    for backends in backends.values_mut() {
+        if has_static_addresses {
+            remove_superseded(view, backends);
+        }
+        // Sort so that changes in store order do not produce spurious updates.
+        backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
     }
-    // Sort so that changes in store order do not produce spurious updates.
-    backends.values_mut().for_each(|b| b.sort_by(|a, b| a.task_id.cmp(&b.task_id)));
+
     let mut networks = service_networks(view, service);
     networks.extend(backends.keys().cloned());
     networks
@@ -170,8 +202,12 @@ pub(super) fn has_static_address(task: &Task) -> bool {
 
 /// Keeps one backend per address. The predecessor of a task with a static address can reappear along with its node.
 fn remove_superseded(view: &View, backends: &mut Vec<Backend>) {
-    let rank = |b: &Backend| view.get::<Task>(&b.task_id).map(|t| (t.should_run(), t.state()));
-    backends.sort_by_key(|backend| std::cmp::Reverse(rank(backend)));
+    // The task that should run comes first and keeps the address.
+    backends.sort_by_key(|backend| {
+        let task = view.get::<Task>(&backend.task_id);
+        std::cmp::Reverse(task.map(|task| (task.should_run(), task.state())))
+    });
+
     let mut seen = BTreeSet::new();
     backends.retain_mut(|backend| {
         if !backend.static_ipv6.is_empty() && !seen.insert(backend.static_ipv6.clone()) {
@@ -190,30 +226,35 @@ fn build_endpoint(
     let state = service.endpoint.as_ref();
     let virtual_ips = state.map_or(&[][..], |e| &e.virtual_ips);
     let vip = virtual_ips.iter().find(|v| v.network_id == network_id);
+
     // A node would reject the ingress ports of all services if one had target port 0.
-    let ports = state.map_or(&[][..], |e| &e.ports).iter().filter(|p| p.target != 0);
-    let on_ingress = is_ingress(view, &network_id);
+    let valid_ports = state.map_or(&[][..], |e| &e.ports).iter().filter(|p| p.target != 0).cloned();
+    let mut ports = Vec::new();
+    let mut declared_ports = Vec::new();
+    if is_ingress(view, &network_id) {
+        ports.extend(valid_ports.filter(|port| port.mode() == PublishMode::Ingress));
+    } else {
+        declared_ports.extend(valid_ports);
+    }
+
     let endpoint_spec = service.spec.as_ref().and_then(|s| s.endpoint.clone()).unwrap_or_default();
     let annotations = service.spec.as_ref().and_then(|s| s.annotations.as_ref());
     let task_spec = service.spec.as_ref().and_then(|s| s.task.as_ref());
     let configs = task_spec.map_or(&[][..], |t| &t.networks);
+
     EndpointAssignment {
         id: format!("{}/{network_id}", service.id),
         service_id: service.id.clone(),
         service_name: service.spec_name().to_owned(),
-        virtual_ip: vip.map_or_else(String::new, |v| v.address.clone()),
+        virtual_ip: vip.map(|vip| vip.address.clone()).unwrap_or_default(),
         aliases: configs
             .iter()
             .filter(|c| c.target == network_id)
             .flat_map(|c| c.aliases.iter().cloned())
             .collect(),
         backends,
-        ports: ports
-            .clone()
-            .filter(|p| on_ingress && p.mode() == PublishMode::Ingress)
-            .cloned()
-            .collect(),
-        declared_ports: ports.filter(|_| !on_ingress).cloned().collect(),
+        ports,
+        declared_ports,
         lb_policy: endpoint_spec.lb_policy,
         idle_timeout: endpoint_spec.idle_timeout,
         dns_scoped: service.dns_scope.is_some(),
@@ -233,11 +274,15 @@ fn exported_names(service: &Service, network_id: &str) -> Vec<String> {
 
 /// Returns the task's backend on each network where it is reachable.
 fn task_backends<'a>(view: &'a View, task: &'a Task) -> impl Iterator<Item = (&'a str, Backend)> {
-    let attached = task.networks.iter().filter(|a| !a.address.is_empty() && !a.detaching);
     // A static address belongs to the previous task until this one is allowed to start.
     let is_waiting = task.desired_state() == TaskState::Ready && has_static_address(task);
-    let reachable = attached.filter(move |_| !is_waiting && is_routable(view, task));
-    reachable.map(|a| (a.network_id.as_str(), backend(view, task, a)))
+
+    task.networks
+        .iter()
+        .filter(move |a| {
+            !a.address.is_empty() && !a.detaching && !is_waiting && is_routable(view, task)
+        })
+        .map(|a| (a.network_id.as_str(), backend(view, task, a)))
 }
 
 fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend {
@@ -247,6 +292,7 @@ fn backend(view: &View, task: &Task, attachment: &NetworkAttachment) -> Backend 
     let names =
         container_dns_names(view, task).into_iter().chain(attachment.aliases.iter().cloned());
     let config = task.spec.as_deref().and_then(|s| s.static_attachment(&attachment.network_id));
+
     Backend {
         static_ipv6: config.map(|config| config.ipv6_address.clone()).unwrap_or_default(),
         task_id: task.id.clone(),
@@ -285,6 +331,7 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
     if !configured.contains("{{") {
         return configured.to_owned();
     }
+
     let service = task.service_annotations.clone().unwrap_or_default();
     let node = view.get::<Node>(&task.node_id);
     let platform = node.and_then(|n| n.description.as_ref()?.platform.clone()).unwrap_or_default();
@@ -296,15 +343,16 @@ fn expanded_hostname(view: &View, task: &Task) -> String {
         task_name: task.full_name(),
         task_slot: if task.slot == 0 { task.node_id.clone() } else { task.slot.to_string() },
         node_id: task.node_id.clone(),
-        node_hostname: node.map_or_else(String::new, |node| node.trusted_name().to_owned()),
+        node_hostname: node.map_or("", Node::trusted_name).to_owned(),
         os: platform.os,
         architecture: platform.architecture,
     };
-    let hostname = template::Expander::new(&context).expand_name(configured).ok();
-    // The node rejects the task if the result is invalid.
-    hostname
-        .filter(|hostname| swarm_api::name::validate_container_hostname(hostname).is_ok())
-        .unwrap_or_default()
+
+    match template::Expander::new(&context).expand_name(configured) {
+        Ok(hostname) if swarm_api::name::validate_container_hostname(&hostname).is_ok() => hostname,
+        // The node rejects the task in this case.
+        _ => String::new(),
+    }
 }
 
 /// Returns whether the task is assigned and not terminal, so its address is valid. A task that is being shut down on a
@@ -322,9 +370,9 @@ fn is_node_down(view: &View, task: &Task) -> bool {
 /// afterwards. Tasks of a removed service remain ready while running, because they have no replacement and other
 /// stopping tasks may still need them.
 pub(super) fn is_ready(view: &View, task: &Task) -> bool {
-    let is_stopping = || task.desired_state() >= TaskState::Shutdown;
+    let is_stopping = task.desired_state() >= TaskState::Shutdown;
     task.state() == TaskState::Running
-        && !(is_stopping() && view.get::<Service>(&task.service_id).is_some())
+        && !(is_stopping && view.get::<Service>(&task.service_id).is_some())
         && task.status.as_ref().is_none_or(|status| !status.stopping)
         && !is_node_down(view, task)
 }
@@ -351,9 +399,11 @@ pub(super) fn service_networks(view: &View, service: &Service) -> BTreeSet<Strin
         view.get_including_deleted::<Network>(id)
             .is_some_and(|n| !n.subnet.is_empty() || n.is_configured_per_node())
     });
+
     let virtual_ips = service.endpoint.as_ref().map_or(&[][..], |e| &e.virtual_ips);
     let mut networks: BTreeSet<String> =
         targets.chain(virtual_ips.iter().map(|v| &v.network_id)).cloned().collect();
+
     let ports = service.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
     if ports.iter().any(|p| p.mode() == PublishMode::Ingress) {
         networks.extend(ingress_network(view).map(|n| n.id.clone()));

@@ -20,21 +20,28 @@ const NOTIFY_BATCH_SIZE: usize = 16;
 
 /// Notifies the affected sessions of each batch of commits. Runs until dropped.
 pub(super) async fn forward_store_events(shared: &Shared, mut events: Subscription) {
-    let (mut pacer, mut new_tasks) = (Pacer::default(), TaskBatch::default());
+    let mut pacer = Pacer::default();
+    let mut new_tasks = TaskBatch::default();
+
     loop {
+        // Wait for a commit, or until delayed changes are due.
         let mut event = match pacer.deadline().into_iter().chain(new_tasks.deadline()).min() {
             Some(deadline) => timeout_at(deadline, events.next()).await.ok(),
             None => Some(events.next().await),
         };
+
         let mut changes = new_tasks.resume();
         for count in 1..=MAX_COALESCED_COMMITS {
             let Some(next) = event else { break };
             let commit = next.unwrap_or_else(|Lagged| Arc::new(events.catch_up()));
             let view = shared.store.view();
-            commit.changes.iter().for_each(|change| changes.record(&view, change));
+            for change in &commit.changes {
+                changes.record(&view, change);
+            }
             // A commit that is read after the last iteration would be lost.
             event = if count < MAX_COALESCED_COMMITS { events.next().now_or_never() } else { None };
         }
+
         changes.http = latest_http(shared).take_changes();
         pacer.pace(&shared.store.view(), &mut changes, Instant::now());
         new_tasks.pace(&mut changes, Instant::now());
@@ -48,6 +55,7 @@ async fn notify(shared: &Shared, changes: &Affected) {
         Some(nodes) => nodes.into_iter().filter_map(|id| shared.sessions.get(id)).collect(),
         None => shared.sessions.all(),
     };
+
     for (number, session) in affected.into_iter().enumerate() {
         if number % NOTIFY_BATCH_SIZE == NOTIFY_BATCH_SIZE - 1 {
             tokio::task::yield_now().await;
@@ -57,6 +65,7 @@ async fn notify(shared: &Shared, changes: &Affected) {
         }
         let _ = session.queue_changes(changes.scope_for(&view, &session.node_id));
     }
+
     // Advance the caches so that they do not retain an old view and all of its tasks. If the lock is held, its holder
     // has just advanced them.
     if let Ok(mut cache) = shared.cache.try_lock() {

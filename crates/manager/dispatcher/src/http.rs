@@ -41,6 +41,7 @@ impl HttpCache {
         if self.view.ptr_eq(view) {
             return;
         }
+
         let before = std::mem::replace(&mut self.view, view.clone());
         let was_empty = self.services.is_empty();
         let resolver = Resolver::new(view);
@@ -48,6 +49,7 @@ impl HttpCache {
             let service = view.get::<Service>(&id).filter(|service| service.is_proxied());
             self.update(id, service.map(|service| resolver.assignment(service)));
         }
+
         let settings_differ = cluster_settings(&before) != cluster_settings(view);
         let is_empty = self.services.is_empty();
         self.changes.all |= was_empty != is_empty || (settings_differ && !is_empty);
@@ -65,23 +67,23 @@ impl HttpCache {
         scope: &Scope,
         assignments: &mut BTreeMap<AssignmentKey, Assignment>,
     ) {
-        let node = || self.view.get::<Node>(node_id);
-        if self.services.is_empty() || !node().is_some_and(|node| is_proxy_node(&self.view, node)) {
+        if self.services.is_empty() {
             return;
         }
-        let entry = |service: &HttpServiceAssignment| {
-            let key = AssignmentKey::HttpService(service.service_id.clone());
-            (key, to_assignment(Item::HttpService(service.clone())))
-        };
+        if !self.view.get::<Node>(node_id).is_some_and(|node| is_proxy_node(&self.view, node)) {
+            return;
+        }
+
         super::certificates::add_assignments(&self.view, scope, assignments);
+
         if scope.covers(&AssignmentKey::HttpSettings) {
             let settings = cluster_settings(&self.view).cloned().unwrap_or_default();
             let settings = to_assignment(Item::HttpSettings(settings));
             assignments.insert(AssignmentKey::HttpSettings, settings);
-            assignments.extend(self.services.values().map(entry));
+            assignments.extend(self.services.values().map(keyed_assignment));
         } else {
             let changed = scope.services.iter().filter_map(|id| self.services.get(id));
-            assignments.extend(changed.map(entry));
+            assignments.extend(changed.map(keyed_assignment));
         }
     }
 
@@ -97,23 +99,30 @@ impl HttpCache {
         if self.services.is_empty() {
             return outdated;
         }
+
         if references_may_differ || view.changes_since::<Secret>(before).next().is_some() {
             outdated.extend(self.referrers.iter().cloned());
         }
-        let ingress_id = |view: &View| ingress_network(view).map(|network| network.id.clone());
+
+        // All backend addresses are in the ingress network.
         if view.changes_since::<Network>(before).next().is_some()
-            && ingress_id(view) != ingress_id(before)
+            && ingress_network(view).map(|n| &n.id) != ingress_network(before).map(|n| &n.id)
         {
             outdated.extend(self.services.keys().cloned());
         }
+
+        // A backend changes with its task, and when its node goes down or comes back.
         let changed_tasks = view.changes_since::<Task>(before).filter_map(|(old, new)| old.or(new));
         let changed_nodes = view
             .changes_since::<Node>(before)
             .filter(|(old, new)| old.is_none_or(Node::is_down) != new.is_none_or(Node::is_down))
             .filter_map(|(old, new)| old.or(new));
-        let tasks = changed_tasks.chain(changed_nodes.flat_map(|n| view.tasks_by_node(&n.id)));
-        let owners = tasks.map(|task| &task.service_id);
-        outdated.extend(owners.filter(|id| self.services.contains_key(*id)).cloned());
+        for task in changed_tasks.chain(changed_nodes.flat_map(|n| view.tasks_by_node(&n.id))) {
+            if self.services.contains_key(&task.service_id) {
+                outdated.insert(task.service_id.clone());
+            }
+        }
+
         outdated
     }
 
@@ -122,14 +131,22 @@ impl HttpCache {
         if self.services.get(&id) == new.as_ref() {
             return;
         }
-        match new.as_ref().is_some_and(service::has_references) {
-            true => self.referrers.insert(id.clone()),
-            false => self.referrers.remove(&id),
-        };
+
+        if new.as_ref().is_some_and(service::has_references) {
+            self.referrers.insert(id.clone());
+        } else {
+            self.referrers.remove(&id);
+        }
+
         self.changes.services.insert(id.clone());
         match new {
             Some(new) => self.services.insert(id, new),
             None => self.services.remove(&id),
         };
     }
+}
+
+fn keyed_assignment(service: &HttpServiceAssignment) -> (AssignmentKey, Assignment) {
+    let key = AssignmentKey::HttpService(service.service_id.clone());
+    (key, to_assignment(Item::HttpService(service.clone())))
 }

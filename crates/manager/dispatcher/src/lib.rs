@@ -42,7 +42,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use prost_types::Timestamp;
 use swarm_access::authorize::{calling_node, is_removed};
 use swarm_access::error::ApiError;
 use swarm_access::managers::Managers;
@@ -153,22 +152,22 @@ impl Dispatcher {
     ) -> Dispatcher {
         let (sender, reports) = mpsc::channel(status::REPORT_QUEUE_CAPACITY);
         let receivers = Receivers { events: store.subscribe(), reports };
-        let (sessions, streams) = (Sessions::default(), TaskTracker::new());
-        let usage = UsageRecords::default();
+
         let shared = Shared {
             store,
             managers,
-            usage,
+            usage: UsageRecords::default(),
             traffic: TrafficRecords::default(),
             clock,
             leadership_lost,
-            sessions,
+            sessions: Sessions::default(),
             registrations: Semaphore::new(MAX_CONCURRENT_REGISTRATIONS),
             report_memory: status::ReportMemory::default(),
-            streams,
+            streams: TaskTracker::new(),
             cache: tokio::sync::Mutex::default(),
             http: Mutex::default(),
         };
+
         let shared = Arc::new(shared);
         let receivers = Arc::new(Mutex::new(Some(receivers)));
         Dispatcher { shared, reports: sender, receivers }
@@ -179,6 +178,7 @@ impl Dispatcher {
     pub async fn run(self) -> Result<(), DispatchError> {
         let receivers = self.receivers.lock().take();
         let Receivers { events, mut reports } = receivers.ok_or(DispatchError::AlreadyRunning)?;
+
         let shared = &self.shared;
         let result = tokio::select! {
             () = shared.leadership_lost.cancelled() => Ok(()),
@@ -186,7 +186,10 @@ impl Dispatcher {
             result = status::write_reports(shared, &mut reports) => result,
             () = feed::forward_store_events(shared, events) => Ok(()),
         };
-        shared.sessions.all().iter().for_each(|s| s.closed.cancel());
+
+        for session in shared.sessions.all() {
+            session.closed.cancel();
+        }
         shared.streams.close();
         shared.streams.wait().await;
         result
@@ -227,11 +230,28 @@ impl Dispatcher {
         let foreign = updates.extract_if(.., |update| {
             view.get::<Task>(&update.task_id).is_some_and(|task| task.node_id != *node_id)
         });
-        let reject = |TaskStatusUpdate { task_id, .. }| {
+
+        let mut rejected = Vec::new();
+        for TaskStatusUpdate { task_id, .. } in foreign {
             let reason = format!("task {task_id} is not assigned to node {node_id}");
-            RejectedStatus { task_id, reason }
-        };
-        foreign.map(reject).collect()
+            rejected.push(RejectedStatus { task_id, reason });
+        }
+        rejected
+    }
+}
+
+fn term_expired() -> Status {
+    ApiError::Unavailable("the leader's term is over".into()).into()
+}
+
+/// Converts the failure to write a status report into the response to the node.
+fn write_failure_status(error: StoreError) -> Status {
+    match error {
+        // The report itself is valid, so the node must retry it instead of dropping it.
+        StoreError::InsufficientSpace(_) | StoreError::Rejected(_) => {
+            Status::aborted(error.to_string())
+        }
+        error => ApiError::Store(error).into(),
     }
 }
 
@@ -245,11 +265,13 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let node_id = calling_node(&request)?;
         let shared = &self.shared;
+
         // Acquired before the session opens, so that its deadline does not run during the wait.
         let _permit = shared.registrations.acquire().await;
         if is_removed(&shared.store.view(), &node_id) {
             return Err(ApiError::NodeRemoved(node_id).into());
         }
+
         let remote = request.remote_addr().map(|addr| addr.ip());
         let description = request.into_inner().description;
         let heartbeat_timeout = liveness::heartbeat_timeout(&shared.store.view());
@@ -262,6 +284,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             return Err(error.into());
         }
         session.reset_deadline(heartbeat_timeout);
+
         let (sender, receiver) = mpsc::channel(stream::BUFFER_SIZE);
         shared.streams.spawn(stream::stream_session(Arc::clone(shared), session, sender));
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -275,6 +298,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let view = self.shared.store.view();
         session.reset_deadline(liveness::heartbeat_timeout(&view));
         register::ensure_ready(&self.shared, &session).await?;
+
         let request = request.into_inner();
         let now = self.shared.clock.now_nanos();
         if let Some(report) = &request.problems {
@@ -283,18 +307,24 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         if let Some(usage) = request.usage {
             self.shared.usage.add_report(&view, &session.node_id, now, usage, request.tasks);
         }
+
         let mut period = liveness::heartbeat_period(&view);
-        let (node_id, session_id) = (&session.node_id, &session.id);
-        let traffic = TrafficReport { node_id, session_id, period, entries: &request.http_traffic };
+        let traffic = TrafficReport {
+            node_id: &session.node_id,
+            session_id: &session.id,
+            period,
+            entries: &request.http_traffic,
+        };
         self.shared.traffic.add_report(&view, &traffic);
-        let skew_ms = |sent: Timestamp| to_nanos(&sent).saturating_sub(now) / 1_000_000;
+
         let heartbeat = Heartbeat {
             description: request.description,
             tls: request.tls,
             tunnel_keys: request.tunnel_keys,
-            skew_ms: request.sent_at.map(skew_ms),
+            skew_ms: request.sent_at.map(|sent| to_nanos(&sent).saturating_sub(now) / 1_000_000),
             disk: request.disk,
         };
+
         match register::record_heartbeat(&self.shared, &session, &heartbeat).await {
             // The heartbeat is still valid; the node resends its description later.
             Err(ApiError::Store(StoreError::InsufficientSpace(error))) => {
@@ -302,16 +332,18 @@ impl dispatcher_server::Dispatcher for Dispatcher {
             }
             result => result?,
         }
+
         let mut lease = None;
-        let needed = || lease::is_needed(&self.shared.store.view(), &session.node_id);
-        if session.needs_lease(needed) {
+        if session.needs_lease(|| lease::is_needed(&self.shared.store.view(), &session.node_id)) {
             period = period.min(lease::RENEW_INTERVAL);
             lease = lease::grant(&self.shared.managers, &session.node_id).await;
         }
-        let lease = lease.map(to_proto);
-        let (period, usage_period) = (to_proto(period), to_proto(usage::sample_interval(&view)));
-        let (period, usage_period) = (Some(period), Some(usage_period));
-        Ok(Response::new(HeartbeatResponse { period, lease, usage_period }))
+
+        Ok(Response::new(HeartbeatResponse {
+            period: Some(to_proto(period)),
+            lease: lease.map(to_proto),
+            usage_period: Some(to_proto(usage::sample_interval(&view))),
+        }))
     }
 
     async fn update_task_status(
@@ -322,20 +354,14 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         let node_id = session.node_id.clone();
         let mut updates = request.into_inner().updates;
         let mut rejected = self.reject_foreign_updates(&node_id, &mut updates);
+
         let (reply, write_result) = oneshot::channel();
         let memory = self.shared.report_memory.reserve(&updates).await;
         let report = Report { node_id, updates, _memory: memory, reply };
-        let term_expired =
-            || Status::from(ApiError::Unavailable("the leader's term is over".into()));
         self.reports.send(report).await.map_err(|_| term_expired())?;
-        let write_error = |error: StoreError| match error {
-            // The report itself is valid, so the node must retry it instead of dropping it.
-            StoreError::InsufficientSpace(_) | StoreError::Rejected(_) => {
-                Status::aborted(error.to_string())
-            }
-            error => ApiError::Store(error).into(),
-        };
-        rejected.extend(write_result.await.map_err(|_| term_expired())?.map_err(write_error)?);
+
+        let written = write_result.await.map_err(|_| term_expired())?;
+        rejected.extend(written.map_err(write_failure_status)?);
         Ok(Response::new(UpdateTaskStatusResponse { rejected }))
     }
 

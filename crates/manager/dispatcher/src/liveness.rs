@@ -52,22 +52,27 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
     let mut has_missing_nodes = true;
     loop {
         let period = heartbeat_period(&shared.store.view());
-        let (interval, now) = (period / CHECKS_PER_PERIOD, Instant::now());
+        let now = Instant::now();
         // A node without a session has no deadline, and is always late.
         let next_deadline =
             if has_missing_nodes { Some(now) } else { shared.sessions.next_deadline() };
         let due = now + check_delay(period, next_deadline.map(|deadline| deadline - now));
         tokio::time::sleep_until(due).await;
-        // Extend the deadlines if this manager was too busy to process heartbeats.
+
+        // If this manager was too busy to wake up on time, it has not processed heartbeats either.
+        // Without an extension, it would mark healthy nodes down.
         let delay = due.elapsed();
-        if delay > interval {
+        if delay > period / CHECKS_PER_PERIOD {
             tracing::warn!(
                 delay = ?delay,
                 "node liveness check was delayed; manager may be overloaded"
             );
             shared.sessions.extend_for_stall(delay, heartbeat_timeout(&shared.store.view()));
-            missing_since.values_mut().for_each(|since| *since += delay);
+            for since in missing_since.values_mut() {
+                *since += delay;
+            }
         }
+
         let view = shared.store.view();
         let mut down: Vec<String> = Vec::new();
         for session in shared.sessions.overdue() {
@@ -77,6 +82,7 @@ pub(super) async fn detect_down_nodes(shared: &Shared) -> Result<(), DispatchErr
         }
         down.extend(missing_nodes(shared, &view, &mut missing_since));
         has_missing_nodes = !missing_since.is_empty();
+
         if !down.is_empty() {
             let has_no_session = |id: &str| !shared.sessions.contains(id);
             update_states(shared, &down, NodeState::NodeDown, "heartbeat failure", has_no_session)
@@ -97,20 +103,29 @@ fn missing_nodes(
     view: &View,
     missing_since: &mut HashMap<String, Instant>,
 ) -> Vec<String> {
-    let default_limit = heartbeat_timeout(view) + DISCOVERY_GRACE;
-    let limit = |n: &Node| match n.state() {
-        NodeState::NodeDisconnected => default_limit.max(RESTART_GRACE),
-        _ => default_limit,
-    };
-    let is_missing = |n: &&Node| !n.is_down() && !shared.sessions.contains(&n.id);
-    let missing: Vec<&Node> = view.all::<Node>().filter(is_missing).collect();
-    let missing_ids: HashSet<&str> = missing.iter().map(|n| n.id.as_str()).collect();
+    let missing: Vec<&Node> = view
+        .all::<Node>()
+        .filter(|node| !node.is_down() && !shared.sessions.contains(&node.id))
+        .collect();
+    let missing_ids: HashSet<&str> = missing.iter().map(|node| node.id.as_str()).collect();
     missing_since.retain(|id, _| missing_ids.contains(id.as_str()));
+
+    let default_limit = heartbeat_timeout(view) + DISCOVERY_GRACE;
     let now = Instant::now();
-    // The grace period starts when this leader first finds the node without a session.
-    let mut since = |n: &Node| *missing_since.entry(n.id.clone()).or_insert(now);
-    let overdue = missing.into_iter().filter(|n| now.duration_since(since(n)) >= limit(n));
-    overdue.map(|n| n.id.clone()).collect()
+    let mut overdue = Vec::new();
+    for node in missing {
+        let limit = match node.state() {
+            NodeState::NodeDisconnected => default_limit.max(RESTART_GRACE),
+            _ => default_limit,
+        };
+
+        // The grace period starts when this leader first finds the node without a session.
+        let since = *missing_since.entry(node.id.clone()).or_insert(now);
+        if now.duration_since(since) >= limit {
+            overdue.push(node.id.clone());
+        }
+    }
+    overdue
 }
 
 /// Sets the node's state and message, and records the transition time.
@@ -147,6 +162,7 @@ pub(super) async fn update_states(
             Ok::<(), StoreError>(())
         })
         .await;
+
     match result {
         Ok(()) => {
             tracing::info!(?nodes, state = to.as_str_name(), message, "node state changed");

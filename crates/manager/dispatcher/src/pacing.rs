@@ -34,7 +34,7 @@ pub(super) struct Pacer {
 impl Pacer {
     /// Returns the time at which [`Self::pace`] releases the delayed changes, if there are any.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.next_update.filter(|_| !self.services.is_empty())
+        if self.services.is_empty() { None } else { self.next_update }
     }
 
     /// Either takes the endpoint changes out of `changes`, or adds the delayed ones to them.
@@ -43,6 +43,7 @@ impl Pacer {
         for id in changes.services.keys() {
             can_wait &= self.observe(view, id);
         }
+
         if can_wait {
             for (id, networks) in std::mem::take(&mut changes.services) {
                 self.routed.extend(changes.http.services.take(&id));
@@ -50,6 +51,7 @@ impl Pacer {
             }
             return;
         }
+
         for (id, networks) in std::mem::take(&mut self.services) {
             changes.services.entry(id).or_default().extend(networks);
         }
@@ -61,11 +63,13 @@ impl Pacer {
 
     /// Records the state of a changed service. Returns whether its update can wait for further changes.
     fn observe(&mut self, view: &View, id: &str) -> bool {
-        let tasks = || view.tasks_by_service(id);
-        let in_transition = tasks().any(|task| is_in_transition(view, task));
-        if in_transition && tasks().any(|task| is_ready(view, task)) {
-            return !self.serving.insert(id.to_owned());
+        let in_transition = view.tasks_by_service(id).any(|task| is_in_transition(view, task));
+        if in_transition && view.tasks_by_service(id).any(|task| is_ready(view, task)) {
+            // Clients are waiting for the first ready task. Later ones only add capacity.
+            let is_first_ready = self.serving.insert(id.to_owned());
+            return !is_first_ready;
         }
+
         self.serving.remove(id);
         in_transition
     }
@@ -73,8 +77,8 @@ impl Pacer {
 
 /// Returns whether the task is starting or stopping, so that its endpoint will change again.
 fn is_in_transition(view: &View, task: &Task) -> bool {
-    let (state, desired) = (task.state(), task.desired_state());
-    let is_starting = state < TaskState::Running && desired >= TaskState::Running;
+    let desired = task.desired_state();
+    let is_starting = task.state() < TaskState::Running && desired >= TaskState::Running;
     (is_starting || desired >= TaskState::Shutdown) && is_routable(view, task)
 }
 

@@ -22,8 +22,16 @@ pub(crate) struct PeerList {
     last_change: u64,
     /// Manager addresses keyed by node ID.
     managers: BTreeMap<String, ManagerPeer>,
-    /// Cached result of the last [`Self::changes_since`] call and its change range. Most nodes request the same range.
-    cached: (u64, u64, Bytes),
+    /// Result of the last [`Self::changes_since`] call. Most nodes request the same range.
+    cached: EncodedChanges,
+}
+
+/// The encoded changes with numbers above `after`, up to and including `until`.
+#[derive(Debug, Default)]
+struct EncodedChanges {
+    after: u64,
+    until: u64,
+    bytes: Bytes,
 }
 
 impl PeerList {
@@ -31,20 +39,22 @@ impl PeerList {
     pub(crate) fn advance(&mut self, view: &View) {
         let before = std::mem::replace(&mut self.view, view.clone());
         for (old, new) in view.changes_since::<Node>(&before) {
-            old.iter().for_each(|node| drop(self.managers.remove(&node.id)));
-            self.managers
-                .extend(new.and_then(manager_peer).map(|peer| (peer.node_id.clone(), peer)));
-            let (old_peer, new_peer) =
-                (old.and_then(peer_assignment), new.and_then(peer_assignment));
-            if old_peer == new_peer {
-                continue;
+            if let Some(node) = old {
+                self.managers.remove(&node.id);
             }
-            let change = new_peer.map(|peer| (Action::Update, peer)).or_else(|| {
-                old_peer.map(|peer| {
-                    (Action::Remove, PeerAssignment { id: peer.id, ..Default::default() })
-                })
-            });
-            change.into_iter().for_each(|(action, peer)| self.record_change(action, peer));
+            if let Some(peer) = new.and_then(manager_peer) {
+                self.managers.insert(peer.node_id.clone(), peer);
+            }
+
+            match (old.and_then(peer_assignment), new.and_then(peer_assignment)) {
+                (before, Some(peer)) if before.as_ref() != Some(&peer) => {
+                    self.record_change(Action::Update, peer)
+                }
+                (Some(PeerAssignment { id, .. }), None) => {
+                    self.record_change(Action::Remove, PeerAssignment { id, ..Default::default() })
+                }
+                _ => {}
+            }
         }
     }
 
@@ -53,6 +63,7 @@ impl PeerList {
         if let Some(previous) = self.last_change_by_node.insert(peer.id.clone(), self.last_change) {
             self.changes.remove(&previous);
         }
+
         let changes = vec![change(action, peer)];
         let message = AssignmentsMessage { changes, ..AssignmentsMessage::default() };
         self.changes.insert(self.last_change, message.encode_to_vec().into());
@@ -75,13 +86,14 @@ impl PeerList {
 
     /// Returns the encoded changes after number `after`, for [`AssignmentsMessage::shared_changes`]. Pass 0 for the full list.
     pub(crate) fn changes_since(&mut self, after: u64) -> Bytes {
-        if (self.cached.0, self.cached.1) != (after, self.last_change) {
+        if self.cached.after != after || self.cached.until != self.last_change {
             // Concatenated protobuf messages decode as one message containing all changes.
             let changes: Vec<&[u8]> =
                 self.changes.range(after + 1..).map(|(_, change)| &change[..]).collect();
-            self.cached = (after, self.last_change, changes.concat().into());
+            self.cached =
+                EncodedChanges { after, until: self.last_change, bytes: changes.concat().into() };
         }
-        self.cached.2.clone()
+        self.cached.bytes.clone()
     }
 }
 

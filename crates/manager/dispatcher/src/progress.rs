@@ -56,8 +56,8 @@ impl Progress {
     /// Discards acknowledged messages and returns the number of settled changes if it advanced.
     pub(super) fn settle(&mut self) -> Option<u64> {
         let mut settled = None;
-        while let Some(first) =
-            self.sent.front().filter(|sent| sent.version <= self.applied_version)
+        while let Some(first) = self.sent.front()
+            && first.version <= self.applied_version
         {
             settled = Some(first.change_count);
             self.sent.pop_front();

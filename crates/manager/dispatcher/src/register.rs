@@ -23,7 +23,10 @@ pub(super) async fn register(
     session: &Session,
     description: Option<&NodeDescription>,
 ) -> Result<(), ApiError> {
-    description.map_or(Ok(()), validate_node::check)?;
+    if let Some(description) = description {
+        validate_node::check(description)?;
+    }
+
     let now = shared.clock.now_nanos();
     let commit = shared.store.transact(now, |tx| {
         let Some(node) = tx.view().get::<Node>(&session.node_id).cloned() else {
@@ -31,9 +34,14 @@ pub(super) async fn register(
             return Err(ApiError::Denied(message));
         };
         if let Some(description) = description {
-            let (view, keys) = (tx.view(), &description.tunnel_keys);
-            validate_node::check_key_ownership(view, &node, keys, session.remote_addr)?;
+            validate_node::check_key_ownership(
+                tx.view(),
+                &node,
+                &description.tunnel_keys,
+                session.remote_addr,
+            )?;
         }
+
         let conflict = description.and_then(|description| {
             AddressConflict::find(tx.view(), &node, description, session.remote_addr, now)
         });
@@ -41,6 +49,7 @@ pub(super) async fn register(
             accept_registration(tx, &node, session, description, now)?;
             return Ok(Registration::Accepted);
         };
+
         if !owns_address(shared, session, &conflict) {
             let reason = conflict.rejection_message();
             let mut rejected = node.clone();
@@ -50,6 +59,7 @@ pub(super) async fn register(
             }
             return Ok(Registration::Rejected(reason));
         }
+
         if let Some(mut other) = tx.view().get::<Node>(&conflict.node_id).cloned() {
             set_state(&mut other, NodeState::NodeDown, &conflict.eviction_message(&node), now);
             tx.update(other)?;
@@ -57,6 +67,7 @@ pub(super) async fn register(
         accept_registration(tx, &node, session, description, now)?;
         Ok(Registration::Replaced(conflict.node_id))
     });
+
     match commit.await? {
         Registration::Accepted => Ok(()),
         Registration::Rejected(reason) => Err(ApiError::Conflict(reason)),
@@ -85,8 +96,8 @@ fn owns_address(shared: &Shared, session: &Session, conflict: &AddressConflict) 
         shared.sessions.get(&conflict.node_id).and_then(|other| other.active_remote_addr());
     let has_rejoined = conflict.is_same_host && other_remote.is_none();
     has_rejoined
-        || conflict.matches_source_ip(session.remote_addr)
-            && !conflict.matches_source_ip(other_remote)
+        || (conflict.matches_source_ip(session.remote_addr)
+            && !conflict.matches_source_ip(other_remote))
 }
 
 /// Stores the node's description, hostname claim and address, and marks it ready.
@@ -101,18 +112,23 @@ fn accept_registration(
     if let Some(description) = description {
         updated.description = Some(sanitize_description(description, node));
     }
-    let previous_owner = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
+    let previous_owners = hostname::claim(tx.view(), node, &mut updated, session.remote_addr);
+
     let data_path_addr = updated.description.as_ref().map_or("", |d| d.data_path_addr.as_str());
     let remote = session.remote_addr.map(|addr| addr.to_string()).unwrap_or_default();
     let addr = if data_path_addr.is_empty() { remote } else { data_path_addr.to_owned() };
     set_state(&mut updated, NodeState::NodeReady, "", now);
     updated.status.get_or_insert_default().addr = addr;
+
     if updated == *node {
         return Ok(());
     }
+
     let is_renamed = updated.hostname() != node.hostname();
     tx.update(updated)?;
-    previous_owner.into_iter().try_for_each(|node| tx.update(node))?;
+    for previous_owner in previous_owners {
+        tx.update(previous_owner)?;
+    }
     if is_renamed {
         hostname::release(tx, node)?;
     }
@@ -121,18 +137,21 @@ fn accept_registration(
 
 /// Marks a node ready again after a heartbeat. Performs no write if it is already ready.
 pub(super) async fn ensure_ready(shared: &Shared, session: &Session) -> Result<(), ApiError> {
-    let unready_node = |view: &View| {
-        let node = view.get::<Node>(&session.node_id)?;
-        (!node.is_ready()).then(|| node.clone())
-    };
-    if unready_node(&shared.store.view()).is_none() {
+    let unready = shared.store.view().get::<Node>(&session.node_id).is_some_and(|n| !n.is_ready());
+    if !unready {
         return Ok(());
     }
+
     let now = shared.clock.now_nanos();
     shared
         .store
         .transact(now, |tx| {
-            let Some(mut node) = unready_node(tx.view()) else { return Ok(()) };
+            let node = tx.view().get::<Node>(&session.node_id);
+            let Some(mut node) = node.filter(|node| !node.is_ready()).cloned() else {
+                return Ok(());
+            };
+
+            // The session may have timed out or been replaced while this write was queued.
             if shared.sessions.find(&session.node_id, &session.id).is_some() {
                 set_state(&mut node, NodeState::NodeReady, "", now);
                 tx.update(node)?;
@@ -177,10 +196,14 @@ fn sanitize_description(reported: &NodeDescription, node: &Node) -> NodeDescript
     sanitized.host_udp_ports.truncate(MAX_HOST_PORTS);
     sanitized.cdi_devices.retain(|name| swarm_api::host_access::is_cdi_name(name));
     sanitized.cdi_devices.truncate(swarm_api::gpu::MAX_NODE_DEVICES);
+
     swarm_api::firewall::sanitize(&mut sanitized.firewall_blocks);
     sanitized.http_proxy_error = escape_single_line(&reported.http_proxy_error).into_owned();
     truncate_middle(&mut sanitized.http_proxy_error, MAX_PROXY_ERROR_LEN);
-    if let Some(stored) = node.description.as_ref().filter(|_| reported.tunnel_keys.is_empty()) {
+
+    if reported.tunnel_keys.is_empty()
+        && let Some(stored) = &node.description
+    {
         sanitized.tunnel_keys.clone_from(&stored.tunnel_keys);
     }
     sanitized
@@ -213,9 +236,11 @@ pub(super) async fn record_heartbeat(
             validate_node::check_key_ownership(&view, node, keys, session.remote_addr)?;
         }
     }
+
     if apply_heartbeat(&view, session, heartbeat).is_none() || !session.try_reserve_write() {
         return Ok(());
     }
+
     shared
         .store
         .transact(shared.clock.now_nanos(), |tx| {
@@ -237,8 +262,9 @@ pub(super) async fn record_heartbeat(
 fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Option<Node> {
     let node = view.get::<Node>(&session.node_id)?;
     let mut updated = node.clone();
-    if let Some(description) =
-        heartbeat.description.as_ref().filter(|d| validate_node::check(d).is_ok())
+
+    if let Some(description) = &heartbeat.description
+        && validate_node::check(description).is_ok()
     {
         // Addresses are validated, and can change, only at registration.
         let NodeDescription { data_path_addr, listen_addr, tls, .. } =
@@ -251,27 +277,32 @@ fn apply_heartbeat(view: &View, session: &Session, heartbeat: &Heartbeat) -> Opt
         });
         hostname::claim(view, node, &mut updated, None);
     }
-    if let Some(tls) =
-        heartbeat.tls.as_ref().filter(|tls| validate_node::is_within_size_limit(*tls))
+
+    if let Some(tls) = &heartbeat.tls
+        && validate_node::is_within_size_limit(tls)
     {
         updated.description.get_or_insert_default().tls = Some(tls.clone());
     }
+
     if !heartbeat.tunnel_keys.is_empty() {
         updated.description.get_or_insert_default().tunnel_keys.clone_from(&heartbeat.tunnel_keys);
     }
+
     let stored = updated.status.as_ref().map_or(0, |s| s.clock_skew_ms);
     if let Some(skew) = heartbeat.skew_ms.and_then(|skew| skew_update(stored, skew)) {
         updated.status.get_or_insert_default().clock_skew_ms = skew;
     }
+
     // Available space changes constantly, so the node reports it only when relevant.
-    if let Some(disk) =
-        heartbeat.disk.as_ref().filter(|disk| validate_node::is_within_size_limit(*disk))
+    if let Some(disk) = &heartbeat.disk
+        && validate_node::is_within_size_limit(disk)
     {
         let stored = &mut updated.status.get_or_insert_default().disk;
         if stored.clone().unwrap_or_default() != *disk {
             *stored = Some(disk.clone());
         }
     }
+
     (updated != *node).then_some(updated)
 }
 
@@ -292,11 +323,15 @@ pub(super) fn session_message(
     let node = view.get::<Node>(&session.node_id)?;
     let cluster = view.cluster();
     let root = cluster.and_then(|c| c.root_ca.as_ref());
+
     let mut registry = cluster.and_then(|c| c.registry.clone());
-    if let Some(registry) = registry.as_mut().filter(|_| node.role() != NodeRole::Manager) {
+    if node.role() != NodeRole::Manager
+        && let Some(registry) = &mut registry
+    {
         // These credentials allow push and delete. Workers pull through the managers instead.
         registry.auth = None;
     }
+
     let spec = cluster.and_then(|c| c.spec.as_ref());
     Some(SessionMessage {
         session_id: session.id.clone(),

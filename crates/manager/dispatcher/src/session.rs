@@ -77,14 +77,15 @@ impl Session {
 
     /// Returns the node's source address, or `None` if it has disconnected.
     pub(super) fn active_remote_addr(&self) -> Option<IpAddr> {
-        self.remote_addr.filter(|_| !self.disconnected.load(Ordering::Relaxed))
+        if self.disconnected.load(Ordering::Relaxed) { None } else { self.remote_addr }
     }
 
     /// Cancels the previous assignments stream and returns the token for a new one. Only one stream may exist, because
     /// each tracks the full assignment set and each change is delivered once.
     pub(super) fn replace_stream(&self) -> CancellationToken {
         let next = CancellationToken::new();
-        std::mem::replace(&mut *self.assignments_stream.lock(), next.clone()).cancel();
+        let previous = std::mem::replace(&mut *self.assignments_stream.lock(), next.clone());
+        previous.cancel();
         next
     }
 
@@ -111,11 +112,13 @@ impl Session {
     /// [`Self::queue_changes`].
     pub(super) fn needs_lease(&self, compute: impl FnOnce() -> bool) -> bool {
         let changes = self.pending.lock().singleton_changes;
-        if let Some((_, cached)) =
-            self.lease_cache.lock().filter(|(computed_at, _)| *computed_at == changes)
+        let cached = *self.lease_cache.lock();
+        if let Some((computed_at, needed)) = cached
+            && computed_at == changes
         {
-            return cached;
+            return needed;
         }
+
         let needed = compute();
         *self.lease_cache.lock() = Some((changes, needed));
         needed
@@ -174,7 +177,8 @@ impl Session {
 
     /// Returns whether a heartbeat may cause a write now, and if so restarts the interval.
     pub(super) fn try_reserve_write(&self) -> bool {
-        let (mut last_write, now) = (self.last_write.lock(), Instant::now());
+        let mut last_write = self.last_write.lock();
+        let now = Instant::now();
         let is_allowed =
             last_write.is_none_or(|last| now.duration_since(last) >= MIN_WRITE_INTERVAL);
         if is_allowed {
@@ -191,7 +195,9 @@ impl Session {
     /// Extends the deadline by the duration of a leader stall, up to a full grace period from now.
     fn extend_for_stall(&self, delay: Duration, grace: Duration) {
         let mut deadline = self.deadline.lock();
-        *deadline = (*deadline + delay).min(Instant::now() + grace).max(*deadline);
+        let extended = (*deadline + delay).min(Instant::now() + grace);
+        // A disconnected node may already have a later deadline.
+        *deadline = extended.max(*deadline);
     }
 
     fn is_overdue(&self, now: Instant) -> bool {
@@ -232,6 +238,7 @@ impl Sessions {
             disconnected: AtomicBool::new(false),
             assignments_stream: Mutex::default(),
         });
+
         let old = self.by_node.lock().insert(node_id.to_owned(), Arc::clone(&session));
         if let Some(old) = old {
             old.closed.cancel();
@@ -272,7 +279,9 @@ impl Sessions {
 
     /// Extends all deadlines after this manager could not process heartbeats for `delay`.
     pub(super) fn extend_for_stall(&self, delay: Duration, grace: Duration) {
-        self.all().iter().for_each(|session| session.extend_for_stall(delay, grace));
+        for session in self.all() {
+            session.extend_for_stall(delay, grace);
+        }
     }
 
     /// Returns the earliest deadline of all sessions.

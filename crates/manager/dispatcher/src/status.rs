@@ -55,6 +55,17 @@ pub(super) struct Report {
     pub(super) reply: oneshot::Sender<Result<Vec<RejectedStatus>, StoreError>>,
 }
 
+impl Report {
+    /// Returns those of a batch's rejections that concern the tasks in this report.
+    fn own_rejections(&self, rejected: &[RejectedStatus]) -> Vec<RejectedStatus> {
+        rejected
+            .iter()
+            .filter(|rejected| self.updates.iter().any(|update| update.task_id == rejected.task_id))
+            .cloned()
+            .collect()
+    }
+}
+
 /// Writes queued reports until the queue closes or this manager loses leadership.
 pub(super) async fn write_reports(
     shared: &Shared,
@@ -65,15 +76,16 @@ pub(super) async fn write_reports(
         let batch = collect_batch(first, reports, next_batch_at).await;
         let result = write_batch(shared, &batch).await;
         next_batch_at = Instant::now() + BATCH_INTERVAL;
+
         for report in batch {
-            let is_in_report = |rejected: &&RejectedStatus| {
-                report.updates.iter().any(|update| update.task_id == rejected.task_id)
+            let response = match &result {
+                Ok(rejected) => Ok(report.own_rejections(rejected)),
+                Err(error) => Err(error.clone()),
             };
-            let response =
-                result.as_ref().map(|rejected| rejected.iter().filter(is_in_report).cloned());
             // An agent that has stopped waiting will resend its report.
-            let _ = report.reply.send(response.map(Iterator::collect).map_err(StoreError::clone));
+            let _ = report.reply.send(response);
         }
+
         if let Err(error) = result
             && error.is_leadership_lost()
         {
@@ -105,6 +117,7 @@ async fn collect_batch(
             next = timeout_at(deadline, reports.recv()).await.ok().flatten();
         }
         let Some(report) = next else { break };
+
         // An empty report also counts, so that the batch is bounded.
         count += report.updates.len().max(1);
         batch.push(report);

@@ -43,6 +43,7 @@ pub(super) async fn stream_session(
             let error = ApiError::NodeRemoved(session.node_id.clone());
             return send_final_error(&sender, error.into());
         };
+
         if last_sent.as_ref() != Some(&next) {
             last_sent = Some(next.clone());
             match send_unless_closed(&session, &sender, next).await {
@@ -53,6 +54,7 @@ pub(super) async fn stream_session(
                 }
             }
         }
+
         tokio::select! {
             () = session.message_changed.notified() => {}
             () = session.closed.cancelled() => {
@@ -99,9 +101,11 @@ async fn handle_disconnect(shared: &Shared, session: &Session) {
         () = session.closed.cancelled() => return,
         () = tokio::time::sleep(heartbeat_period(&shared.store.view())) => {}
     }
+
     let node_ids = [session.node_id.clone()];
     let is_current = |node_id: &str| shared.sessions.find(node_id, &session.id).is_some();
-    let (state, reason) = (NodeState::NodeDisconnected, "session closed by the node");
+    let state = NodeState::NodeDisconnected;
+    let reason = "session closed by the node";
     if let Err(error) = update_states(shared, &node_ids, state, reason, is_current).await {
         tracing::debug!(%error, "failed to mark node as disconnected");
     }
@@ -118,6 +122,7 @@ pub(super) async fn stream_assignments(
     if send_unless_closed(&session, &sender, first).await != SendOutcome::Sent {
         return send_final_error(&sender, Status::unavailable(SESSION_INVALID));
     }
+
     loop {
         tokio::select! {
             () = session.assignments_changed.notified() => {}
@@ -145,8 +150,10 @@ async fn complete_message(
     let (_, change_seq) = session.take_pending();
     let view = shared.store.view();
     peers.advance(&view);
+
     let mut all = assignments_in_scope(&view, endpoints, &session.node_id, &Scope::all());
     latest_http(shared).add_assignments(&session.node_id, &Scope::all(), &mut all);
+
     let first = assignment_set.complete_message(all, peers);
     session.record_sent(assignment_set.version(), change_seq);
     first
@@ -163,15 +170,18 @@ async fn incremental_messages(
     if scope.is_empty() {
         return Vec::new();
     }
+
     let view = shared.store.view();
     peers.advance(&view);
     let mut desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
+
     // If the node joined or left a network, its endpoints and peer addresses change too, so recompute all assignments.
     if scope.node_assignments && !scope.all && assignment_set.networks_differ(&desired) {
         scope = Scope::all();
         desired = assignments_in_scope(&view, endpoints, &session.node_id, &scope);
     }
     latest_http(shared).add_assignments(&session.node_id, &scope, &mut desired);
+
     let messages = assignment_set.incremental_messages(&scope, desired, peers);
     session.record_sent(assignment_set.version(), change_seq);
     messages
@@ -186,8 +196,10 @@ pub(super) fn latest_http(shared: &Shared) -> MutexGuard<'_, HttpCache> {
 
 /// Returns all assignments of the node.
 pub fn node_assignments(view: &View, node_id: &str) -> BTreeMap<AssignmentKey, Assignment> {
-    let (mut http, scope) = (HttpCache::default(), Scope::all());
+    let scope = Scope::all();
     let mut all = assignments_in_scope(view, &mut EndpointCache::default(), node_id, &scope);
+
+    let mut http = HttpCache::default();
     http.advance(view);
     http.add_assignments(node_id, &scope, &mut all);
     all

@@ -26,7 +26,7 @@ pub(super) struct TaskBatch {
 impl TaskBatch {
     /// Returns the time at which [`Self::pace`] releases the delayed tasks, if there are any.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.not_before.filter(|_| !self.tasks_by_node.is_empty())
+        if self.tasks_by_node.is_empty() { None } else { self.not_before }
     }
 
     /// Returns the changes to which the next commits are added. They contain the delayed tasks.
@@ -42,6 +42,7 @@ impl TaskBatch {
             self.tasks_by_node = std::mem::take(&mut changes.tasks_by_node);
             return;
         }
+
         let nodes = u32::try_from(changes.tasks_by_node.len()).unwrap_or(u32::MAX);
         let interval = INTERVAL_PER_NODE.saturating_mul(nodes).min(MAX_INTERVAL);
         self.not_before = (nodes >= MIN_NODES).then(|| now + interval);

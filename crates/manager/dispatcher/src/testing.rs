@@ -40,7 +40,8 @@ pub fn start_dispatcher(store: &Store) -> TestDispatcher {
 
 pub fn request_from<T>(node: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let (node_id, cluster_id) = (node.to_owned(), "cluster".to_owned());
+    let node_id = node.to_owned();
+    let cluster_id = "cluster".to_owned();
     let role = swarm_api::NodeRole::Worker;
     request.extensions_mut().insert(Caller::Node { node_id, role, cluster_id });
     request

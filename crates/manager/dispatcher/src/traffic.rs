@@ -74,18 +74,16 @@ impl TrafficRecords {
     /// Stores a report. An empty report is significant: it shows that the node had no traffic.
     pub fn add_report(&self, view: &View, report: &TrafficReport<'_>) {
         let now = Instant::now();
-        let is_accepted = !report.entries.is_empty()
-            && view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node));
-        let limit = if is_accepted { MAX_REPORT_ENTRIES } else { 0 };
-        let entries = report.entries.iter().take(limit).filter_map(|entry| {
-            Some((view.get::<Service>(&entry.service_id).filter(|s| s.is_routed())?, entry))
-        });
-        let entries: Vec<(&Service, &HttpTraffic)> = entries.collect();
+        let entries = accepted_entries(view, report);
+
         let window = MIN_RATE_WINDOW.max(report.period * MIN_REPORTS_PER_WINDOW);
         let mut records = self.0.lock();
         records.rate_window = window;
+
+        // Reports may have been lost between two sessions, so a new session starts a new interval.
         let previous = records.nodes.remove(report.node_id);
         let from = previous.filter(|n| n.session_id == report.session_id).map(|n| n.reported.from);
+
         let mut active: HashMap<String, u64> = HashMap::new();
         for (service, entry) in entries {
             let record = records.services.entry(service.id.clone()).or_default();
@@ -99,6 +97,7 @@ impl TrafficRecords {
                 *sum = sum.saturating_add(entry.active);
             }
         }
+
         let reported = Coverage { from: from.unwrap_or(now), until: now };
         let node = NodeRecord { session_id: report.session_id.to_owned(), reported, active };
         records.nodes.insert(report.node_id.to_owned(), node);
@@ -120,10 +119,12 @@ impl TrafficRecords {
 
     /// Returns the current rates by service ID. Services that have had no traffic in this term are omitted.
     pub fn rates(&self) -> BTreeMap<String, TrafficRate> {
-        let (records, now) = (self.0.lock(), Instant::now());
+        let records = self.0.lock();
+        let now = Instant::now();
         let window = records.rate_window;
         let rates = records.services.iter().map(|(id, s)| (id.clone(), s.rate(now, window)));
         let mut rates: BTreeMap<String, TrafficRate> = rates.collect();
+
         let recent = records.nodes.values().filter(|node| now - node.reported.until < window);
         for (id, active) in recent.flat_map(|node| &node.active) {
             if let Some(rate) = rates.get_mut(id) {
@@ -160,13 +161,40 @@ impl TrafficRecords {
             .all::<Node>()
             .filter(|node| !node.is_down() && is_proxy_node(view, node))
             .collect();
+
         let records = self.0.lock();
-        let reported = proxies.iter().map(|node| Some(records.nodes.get(&node.id)?.reported));
-        let reported: Vec<Coverage> = reported.collect::<Option<_>>()?;
+        let mut reported = Vec::new();
+        for node in proxies {
+            reported.push(records.nodes.get(&node.id)?.reported);
+        }
+
         let from = reported.iter().map(|interval| interval.from).max()?;
         let until = reported.iter().map(|interval| interval.until).min()?;
         Some(Coverage { from, until })
     }
+}
+
+/// Returns the entries of a report that are stored, with their services. A node that runs no proxy
+/// has no traffic to report.
+fn accepted_entries<'a>(
+    view: &'a View,
+    report: &TrafficReport<'a>,
+) -> Vec<(&'a Service, &'a HttpTraffic)> {
+    if report.entries.is_empty()
+        || !view.get::<Node>(report.node_id).is_some_and(|node| is_proxy_node(view, node))
+    {
+        return Vec::new();
+    }
+
+    let mut accepted = Vec::new();
+    for entry in report.entries.iter().take(MAX_REPORT_ENTRIES) {
+        if let Some(service) = view.get::<Service>(&entry.service_id)
+            && service.is_routed()
+        {
+            accepted.push((service, entry));
+        }
+    }
+    accepted
 }
 
 impl Records {

@@ -67,24 +67,29 @@ impl UsageRecords {
         node_usage: UsageSample,
         tasks: Vec<TaskUsage>,
     ) {
-        let assigned_usage = |usage: TaskUsage| {
-            let task = view.get::<Task>(&usage.task_id).filter(|task| task.node_id == node_id)?;
-            Some((task.id.clone(), (task.service_id.clone(), usage)))
-        };
-        let tasks = tasks.into_iter().filter_map(assigned_usage).collect();
+        let mut assigned = BTreeMap::new();
+        for usage in tasks {
+            if let Some(task) = view.get::<Task>(&usage.task_id)
+                && task.node_id == node_id
+            {
+                assigned.insert(task.id.clone(), (task.service_id.clone(), usage));
+            }
+        }
+
         let node_usage = UsageSample { timestamp: Some(from_nanos(now)), ..node_usage };
         let report = NodeReport {
             expires_at: Instant::now() + sample_interval(view) * EXPIRY_INTERVALS,
             node_usage,
-            tasks,
+            tasks: assigned,
         };
         self.0.lock().reports.insert(node_id.to_owned(), Arc::new(report));
     }
 
     /// Returns the CPU usage in nano-CPUs by task ID, for recently reported tasks of `services`.
     pub fn cpu_by_task(&self, services: &BTreeSet<&str>) -> BTreeMap<String, u64> {
-        let (records, now) = (self.0.lock(), Instant::now());
-        let reports = records.reports.values().filter(|reports| reports.expires_at > now);
+        let records = self.0.lock();
+        let now = Instant::now();
+        let reports = records.reports.values().filter(|report| report.expires_at > now);
         let tasks = reports.flat_map(|report| report.tasks.values());
         let selected = tasks.filter(|(service, _)| services.contains(service.as_str()));
         selected.map(|(_, usage)| (usage.task_id.clone(), usage.nano_cpus)).collect()
@@ -94,9 +99,11 @@ impl UsageRecords {
     fn update_histories(&self, view: &View, now: i64) {
         let mut records = self.0.lock();
         let Records { reports, services, node_histories, service_histories } = &mut *records;
+
         let instant = Instant::now();
         reports.retain(|id, report| report.expires_at > instant && view.get::<Node>(id).is_some());
         *services = sum_by_service(reports.values().map(Arc::as_ref), now);
+
         node_histories.retain(|id, _| view.get::<Node>(id).is_some());
         service_histories.retain(|id, _| view.get::<Service>(id).is_some());
         for (id, report) in reports {
@@ -116,20 +123,24 @@ impl UsageRecords {
             window.map(|window| from_nanos(now).seconds.saturating_sub_unsigned(window.as_secs()));
         let nodes =
             records.reports.iter().map(|(id, report)| (id.clone(), report.node_usage)).collect();
-        let tasks = records.reports.values().filter(|_| request.include_tasks);
-        let task = |report: &NodeReport, usage: &TaskUsage| UsageSeries {
-            id: usage.task_id.clone(),
-            samples: vec![UsageSample {
-                timestamp: report.node_usage.timestamp,
-                ..task_sample(usage)
-            }],
-        };
-        let tasks =
-            tasks.flat_map(|report| report.tasks.values().map(|(_, usage)| task(report, usage)));
+
+        let mut tasks = Vec::new();
+        if request.include_tasks {
+            for report in records.reports.values() {
+                for (_, usage) in report.tasks.values() {
+                    let sample = UsageSample {
+                        timestamp: report.node_usage.timestamp,
+                        ..task_sample(usage)
+                    };
+                    tasks.push(UsageSeries { id: usage.task_id.clone(), samples: vec![sample] });
+                }
+            }
+        }
+
         GetUsageResponse {
             nodes: series(&nodes, &records.node_histories, from),
             services: series(&records.services, &records.service_histories, from),
-            tasks: tasks.collect(),
+            tasks,
             ..GetUsageResponse::default()
         }
     }
@@ -172,6 +183,7 @@ fn sum_by_service<'a>(
         sum.rx_rate = sum.rx_rate.saturating_add(usage.rx_rate);
         sum.tx_rate = sum.tx_rate.saturating_add(usage.tx_rate);
     }
+
     let timestamp = Some(from_nanos(now));
     sums.into_iter().map(|(id, sum)| (id.to_owned(), UsageSample { timestamp, ..sum })).collect()
 }
@@ -183,22 +195,24 @@ fn series(
     from: Option<i64>,
 ) -> Vec<UsageSeries> {
     let Some(from) = from else {
-        let single = |(id, sample): (&String, &UsageSample)| (id.clone(), vec![*sample]);
         return newest
             .iter()
-            .map(single)
-            .map(|(id, samples)| UsageSeries { id, samples })
+            .map(|(id, sample)| UsageSeries { id: id.clone(), samples: vec![*sample] })
             .collect();
     };
+
     let ids: BTreeSet<&String> = newest.keys().chain(histories.keys()).collect();
-    let series = ids.into_iter().map(|id| {
+    let mut series = Vec::new();
+    for id in ids {
         let mut samples = histories.get(id).map(|history| history.since(from)).unwrap_or_default();
         if samples.is_empty() {
             samples.extend(newest.get(id));
         }
-        UsageSeries { id: id.clone(), samples }
-    });
-    series.filter(|series| !series.samples.is_empty()).collect()
+        if !samples.is_empty() {
+            series.push(UsageSeries { id: id.clone(), samples });
+        }
+    }
+    series
 }
 
 /// Adds the current usage to the histories periodically.

@@ -35,32 +35,34 @@ pub(super) fn check(description: &NodeDescription) -> Result<(), ApiError> {
             "node description is {bytes} bytes, the limit is {MAX_DESCRIPTION_BYTES}"
         )));
     }
+
     name::validate_node_hostname(&description.hostname)
         .map_err(|e| ApiError::Invalid(e.to_string()))?;
     check_keys(&description.tunnel_keys)?;
-    if !description
-        .platform
-        .iter()
-        .flat_map(|p| [&p.os, &p.architecture])
-        .all(|w| is_platform_name(w))
+
+    if let Some(platform) = &description.platform
+        && !(is_platform_name(&platform.os) && is_platform_name(&platform.architecture))
     {
         return Err(ApiError::Invalid(format!(
             "invalid platform: OS and architecture must each be at most {MAX_PLATFORM_LEN} \
              letters, digits or underscores"
         )));
     }
+
     let addr = &description.data_path_addr;
     if !addr.is_empty() && !addr.parse().is_ok_and(is_unicast) {
         let message =
             format!("invalid data-path address {addr:?}: expected a unicast IPv4 address");
         return Err(ApiError::Invalid(message));
     }
+
     let addr = &description.listen_addr;
     if !addr.is_empty() && !is_canonical_addr(addr) {
         return Err(ApiError::Invalid(format!(
             "invalid advertise address {addr:?}: expected ADDRESS:PORT"
         )));
     }
+
     if description.resources.as_ref().is_none_or(are_resources_in_range) {
         Ok(())
     } else {
@@ -82,17 +84,17 @@ fn is_unicast(addr: Ipv4Addr) -> bool {
 
 /// Returns whether the address is in canonical form, which conflict detection relies on.
 fn is_canonical_addr(text: &str) -> bool {
-    let canonical = |addr: SocketAddr| {
-        SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string() == text
-    };
-    text.parse().is_ok_and(canonical)
+    let Ok(addr) = text.parse::<SocketAddr>() else { return false };
+    SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string() == text
 }
 
 fn are_resources_in_range(resources: &Resources) -> bool {
-    let is_valid_count = |count: i64| (0..=MAX_RESOURCE_COUNT).contains(&count);
     (0..=MAX_NANO_CPUS).contains(&resources.nano_cpus)
         && (0..=MAX_MEMORY_BYTES).contains(&resources.memory_bytes)
-        && resources.generic.iter().all(|resource| is_valid_count(resource.count))
+        && resources
+            .generic
+            .iter()
+            .all(|resource| (0..=MAX_RESOURCE_COUNT).contains(&resource.count))
 }
 
 /// Returns whether the node changed state recently enough to keep its addresses reserved.
@@ -129,27 +131,30 @@ pub(super) fn check_key_ownership(
     remote_ip: Option<IpAddr>,
 ) -> Result<(), ApiError> {
     check_keys(keys)?;
-    let has_key = |owner: &Node, key: &TunnelKey| {
-        let announced = owner.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
-        announced.iter().any(|announced| announced.public_key == key.public_key)
-    };
+
     // Scan all nodes only if there are new keys.
     let new_keys: Vec<&TunnelKey> = keys.iter().filter(|key| !has_key(node, key)).collect();
     if new_keys.is_empty() {
         return Ok(());
     }
-    let is_previous_identity =
-        |other: &Node| !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
-    let mut candidates =
-        view.all::<Node>().filter(|other| other.id != node.id && !is_previous_identity(other));
-    match candidates.find(|other| new_keys.iter().any(|key| has_key(other, key))) {
-        None => Ok(()),
-        Some(other) => Err(ApiError::Conflict(format!(
-            "WireGuard key is already used by node {} ({})",
-            other.hostname(),
-            other.id
-        ))),
+
+    for other in view.all::<Node>().filter(|other| other.id != node.id) {
+        let is_previous_identity =
+            !other.is_ready() && remote_ip.is_some_and(|ip| other.has_address(ip));
+        if !is_previous_identity && new_keys.iter().any(|key| has_key(other, key)) {
+            return Err(ApiError::Conflict(format!(
+                "WireGuard key is already used by node {} ({})",
+                other.hostname(),
+                other.id
+            )));
+        }
     }
+    Ok(())
+}
+
+fn has_key(node: &Node, key: &TunnelKey) -> bool {
+    let announced = node.description.as_ref().map_or(&[][..], |d| &d.tunnel_keys);
+    announced.iter().any(|announced| announced.public_key == key.public_key)
 }
 
 /// A conflict between the registering node and another node that already uses one of its addresses.
@@ -176,18 +181,26 @@ impl AddressConflict {
         remote_ip: Option<IpAddr>,
         now: i64,
     ) -> Option<Self> {
-        let addrs = |d: &NodeDescription| [d.data_path_addr.clone(), d.listen_addr.clone()];
-        let is_unchanged = node.description.as_ref().map(addrs) == Some(addrs(description));
+        let is_unchanged = node.description.as_ref().is_some_and(|stored| {
+            stored.data_path_addr == description.data_path_addr
+                && stored.listen_addr == description.listen_addr
+        });
         // Skip addresses that were already validated, because thousands of nodes may reconnect to a new leader simultaneously.
         if node.is_ready() && is_unchanged {
             return None;
         }
-        let candidates = view.all::<Node>().filter(|other| other.id != node.id);
-        let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = candidates.partition(|n| n.is_ready());
-        let mut not_ready =
-            not_ready.into_iter().filter(|n| !is_unchanged && retains_addresses(n, now));
-        let conflict = |other: &Node| Self::with_node(other, description, remote_ip);
-        ready.into_iter().find_map(conflict).or_else(|| not_ready.find_map(conflict))
+
+        let others = view.all::<Node>().filter(|other| other.id != node.id);
+        let (ready, not_ready): (Vec<&Node>, Vec<&Node>) = others.partition(|n| n.is_ready());
+
+        // A node that may only be rebooting keeps its addresses against new claims, but not against
+        // a node that already had them.
+        let rebooting =
+            not_ready.into_iter().filter(|other| !is_unchanged && retains_addresses(other, now));
+        ready
+            .into_iter()
+            .chain(rebooting)
+            .find_map(|other| Self::with_node(other, description, remote_ip))
     }
 
     /// Returns the conflict with `other`, if it uses an address in `description`.
@@ -197,14 +210,16 @@ impl AddressConflict {
         remote_ip: Option<IpAddr>,
     ) -> Option<Self> {
         let existing = other.description.as_ref()?;
-        let same = |a: &str, b: &str| !a.is_empty() && a == b;
-        let address = if same(&existing.data_path_addr, &description.data_path_addr) {
-            ("data-path", description.data_path_addr.clone())
-        } else if same(&existing.listen_addr, &description.listen_addr) {
-            ("advertise", description.listen_addr.clone())
+        let data_path_addr = &description.data_path_addr;
+        let listen_addr = &description.listen_addr;
+        let address = if !data_path_addr.is_empty() && *data_path_addr == existing.data_path_addr {
+            ("data-path", data_path_addr.clone())
+        } else if !listen_addr.is_empty() && *listen_addr == existing.listen_addr {
+            ("advertise", listen_addr.clone())
         } else {
             return None;
         };
+
         Some(Self {
             node_id: other.id.clone(),
             hostname: other.hostname().to_owned(),
@@ -217,6 +232,7 @@ impl AddressConflict {
     /// Returns whether the conflicting address is `remote_ip`.
     pub(super) fn matches_source_ip(&self, remote_ip: Option<IpAddr>) -> bool {
         let (_, addr) = &self.address;
+        // An advertise address has a port, and a data-path address has none.
         let ip = addr.parse().ok().or_else(|| addr.rsplit_once(':')?.0.parse().ok());
         ip.is_some() && ip == remote_ip
     }

@@ -13,26 +13,32 @@ pub(super) fn node_endpoints(view: &View, node_id: &str) -> Vec<EndpointAssignme
     let Some(node) = view.get::<Node>(node_id).filter(|node| !node.is_down()) else {
         return Vec::new();
     };
+
     let mut backends: BTreeMap<&str, Vec<Backend>> = BTreeMap::new();
     for attachment in &node.container_attachments {
         backends.entry(&attachment.network_id).or_default().push(backend(node, attachment));
     }
-    let endpoint = |(network_id, backends): (&str, Vec<Backend>)| EndpointAssignment {
-        id: format!("{node_id}/{network_id}"),
-        service_id: node_id.to_owned(),
-        network_id: network_id.to_owned(),
-        backends,
-        ..EndpointAssignment::default()
-    };
-    backends.into_iter().map(endpoint).collect()
+
+    backends
+        .into_iter()
+        .map(|(network_id, backends)| EndpointAssignment {
+            id: format!("{node_id}/{network_id}"),
+            service_id: node_id.to_owned(),
+            network_id: network_id.to_owned(),
+            backends,
+            ..EndpointAssignment::default()
+        })
+        .collect()
 }
 
 fn backend(node: &Node, attachment: &ContainerAttachment) -> Backend {
     let names = [short_id(&attachment.container_id).to_owned(), attachment.name.clone()];
     let names = names.into_iter().filter(|name| !name.is_empty()).chain(attachment.aliases.clone());
+
     // A name with dots could shadow an external domain name.
     let is_worker = node.role() == NodeRole::Worker;
     let (local_names, names) = names.partition(|name| is_worker && name.contains('.'));
+
     Backend {
         task_id: attachment.container_id.clone(),
         task_name: attachment.name.clone(),

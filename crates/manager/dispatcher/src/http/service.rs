@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use swarm_api::canary::traffic_split;
 use swarm_api::route::effective_routes;
 use swarm_api::{
-    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpRoute, HttpServiceAssignment, Secret, Service,
-    Task,
+    HttpBackend, HttpBasicAuth, HttpForwardAuth, HttpServiceAssignment, Secret, Service, Task,
 };
 use swarm_raft_store::View;
 use swarm_spec::route::AuthResolver;
@@ -29,9 +28,14 @@ impl<'a> Resolver<'a> {
     pub(super) fn assignment(&self, service: &Service) -> HttpServiceAssignment {
         let mut routes = effective_routes(service).to_vec();
         for middleware in routes.iter_mut().filter_map(|route| route.middleware.as_mut()) {
-            middleware.basic_auth.iter_mut().for_each(|auth| add_secret_users(self.view, auth));
-            middleware.forward_auth.iter_mut().for_each(|auth| self.set_target(service, auth));
+            if let Some(auth) = &mut middleware.basic_auth {
+                add_secret_users(self.view, auth);
+            }
+            if let Some(auth) = &mut middleware.forward_auth {
+                self.set_target(service, auth);
+            }
         }
+
         HttpServiceAssignment {
             service_id: service.id.clone(),
             service_name: service.spec_name().to_owned(),
@@ -46,8 +50,9 @@ impl<'a> Resolver<'a> {
     fn set_target(&self, service: &Service, auth: &mut HttpForwardAuth) {
         let resolver = self.auth.get_or_init(|| AuthResolver::new(self.view.all::<Service>()));
         let target = resolver.resolve(service, &auth.address);
-        (auth.service_id, auth.port) =
-            target.map(|target| (target.service.id.clone(), target.port)).unwrap_or_default();
+        auth.service_id =
+            target.as_ref().map(|target| target.service.id.clone()).unwrap_or_default();
+        auth.port = target.map_or(0, |target| target.port);
     }
 }
 
@@ -67,8 +72,12 @@ pub(super) fn has_references(assignment: &HttpServiceAssignment) -> bool {
 
 /// Adds the lines of the referenced secret. A missing secret adds no users, so their requests are denied.
 fn add_secret_users(view: &View, auth: &mut HttpBasicAuth) {
-    let secret = view.by_name::<Secret>(&auth.secret).filter(|_| !auth.secret.is_empty());
+    if auth.secret.is_empty() {
+        return;
+    }
+    let secret = view.by_name::<Secret>(&auth.secret);
     let Some(spec) = secret.and_then(|secret| secret.spec.as_ref()) else { return };
+
     let text = String::from_utf8_lossy(&spec.data);
     let lines = text.lines().map(str::trim).filter(|l| !l.is_empty() && !l.starts_with('#'));
     auth.users.extend(lines.map(str::to_owned));
@@ -81,20 +90,31 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
         return Vec::new();
     }
     let Some(ingress) = ingress_network(view) else { return Vec::new() };
-    let backend = |task: &Task| {
-        let attachment = task.networks.iter().find(|a| a.network_id == ingress.id)?;
+
+    let mut backends = Vec::new();
+    for task in view.tasks_by_service(&service.id).filter(|task| is_ready(view, task)) {
+        // A canary task that was superseded or rolled back would receive the share of the stable
+        // tasks until it is shut down.
+        if task.canary && !service.is_current_task(task) {
+            continue;
+        }
+
+        let Some(attachment) = task.networks.iter().find(|a| a.network_id == ingress.id) else {
+            continue;
+        };
         let address = attachment.address.split('/').next().unwrap_or_default();
-        (!address.is_empty() && !attachment.detaching).then(|| HttpBackend {
+        if address.is_empty() || attachment.detaching {
+            continue;
+        }
+
+        backends.push(HttpBackend {
             task_id: task.id.clone(),
             address: address.to_owned(),
             spec_version: task.spec_version,
             port_overrides: port_overrides(service, task),
-        })
-    };
-    let ready = view.tasks_by_service(&service.id).filter(|task| is_ready(view, task));
-    // A canary task that was superseded or rolled back would receive the share of the stable tasks until it is shut down.
-    let ready = ready.filter(|task| !task.canary || service.is_current_task(task));
-    let mut backends: Vec<_> = ready.filter_map(backend).collect();
+        });
+    }
+
     backends.sort_by(|a, b| a.task_id.cmp(&b.task_id));
     backends
 }
@@ -104,21 +124,26 @@ pub fn backends(view: &View, service: &Service) -> Vec<HttpBackend> {
 fn port_overrides(service: &Service, task: &Task) -> BTreeMap<u32, u32> {
     let is_replaced = task.spec_version == service.previous_spec_version
         && task.spec_version != service.spec_version;
-    let Some(previous) = service.previous_spec.as_ref().filter(|_| is_replaced) else {
-        return BTreeMap::new();
+    let previous = match &service.previous_spec {
+        Some(previous) if is_replaced => previous,
+        _ => return BTreeMap::new(),
     };
-    let previous_port = |route: &HttpRoute| {
-        let is_same =
-            |old: &&HttpRoute| old.matches_same_requests(route) && old.protocol == route.protocol;
-        previous.routes.iter().find(is_same).map_or(route.port, |old| old.port)
-    };
+
     let mut ports = BTreeMap::new();
     for route in effective_routes(service) {
-        let old = previous_port(route);
-        if *ports.entry(route.port).or_insert(old) != old {
-            ports.insert(route.port, route.port);
+        let old_route = previous
+            .routes
+            .iter()
+            .find(|old| old.matches_same_requests(route) && old.protocol == route.protocol);
+        let old_port = old_route.map_or(route.port, |old| old.port);
+
+        // If routes disagree about the previous port, map the port to itself, which is no override.
+        let mapped = ports.entry(route.port).or_insert(old_port);
+        if *mapped != old_port {
+            *mapped = route.port;
         }
     }
+
     ports.retain(|new, old| *new != *old);
     ports
 }

@@ -80,12 +80,15 @@ impl Broker {
         let selector = request.selector.unwrap_or_default();
         check_selector(commits.view(), &selector, options.access_log)?;
         let selector = resolve_selector(commits.view(), &selector)?;
+
         let (sink, messages) = mpsc::channel(BUFFERED_BATCHES);
-        let (subscription_id, wakeup) = (id::random_id(), Arc::new(Notify::new()));
+        let subscription_id = id::random_id();
+        let wakeup = Arc::new(Notify::new());
         let subscription =
             Subscription::new(subscription_id.clone(), selector, options, sink.clone());
         let subscriber = Subscriber { subscription, wakeup: Arc::clone(&wakeup) };
         self.shared.state().subscribers.insert(subscription_id.clone(), subscriber);
+
         let driver = SubscriptionDriver {
             shared: Arc::clone(&self.shared),
             subscription_id,
@@ -94,11 +97,11 @@ impl Broker {
             commits,
             follow,
         };
-        let cancel = self.cancel.clone();
+
         // Per-commit work is charged to the subscriber's request budget. When the leader's term ends, the task is
         // aborted, so that shutdown does not wait for a throttled subscriber.
         let task = AbortOnDropHandle::new(swarm_budget::spawn(driver.run()));
-        self.tasks.spawn(cancel.run_until_cancelled_owned(task));
+        self.tasks.spawn(self.cancel.clone().run_until_cancelled_owned(task));
         Ok(messages)
     }
 
@@ -106,6 +109,7 @@ impl Broker {
     pub fn listen(&self, node_id: &str) -> mpsc::Receiver<SubscriptionMessage> {
         let mut state = self.shared.state();
         let requests = state.listeners.open(node_id);
+
         let now = Instant::now();
         for subscriber in state.subscribers.values_mut() {
             subscriber.subscription.on_listener_opened(node_id, now);
@@ -117,16 +121,20 @@ impl Broker {
     /// Relays logs from a node to the subscriber. Returns `false` if the subscription is closed and the node should stop
     /// publishing.
     pub async fn publish(&self, node_id: &str, message: PublishLogsMessage) -> bool {
-        let accepted = {
+        let (messages, sink) = {
             let mut state = self.shared.state();
             let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
                 return false;
             };
             let subscription = &mut subscriber.subscription;
-            let lines = subscription.filter_messages(node_id, message.messages, Instant::now());
-            lines.map(|lines| (lines, subscription.sink()))
+            let Some(messages) =
+                subscription.filter_messages(node_id, message.messages, Instant::now())
+            else {
+                return false;
+            };
+            (messages, subscription.sink())
         };
-        let Some((messages, sink)) = accepted else { return false };
+
         let read_errors =
             sanitize_read_errors(&self.shared.store.view(), node_id, message.read_errors);
         let batch = SubscribeLogsMessage { messages, read_errors };
@@ -135,6 +143,7 @@ impl Broker {
         if !is_empty && sink.send(batch).await.is_err() {
             return false;
         }
+
         let mut state = self.shared.state();
         let Some(subscriber) = state.subscribers.get_mut(&message.subscription_id) else {
             return false;
@@ -168,21 +177,16 @@ fn sanitize_read_errors(view: &View, node_id: &str, mut read_errors: Vec<String>
 
 /// Resolves the service and task references in `selector` to IDs.
 fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, ApiError> {
-    let not_found = |error: ResolveError, reference: &str| match error {
-        ResolveError::NotFound { .. } => {
-            ApiError::NotFound(format!("no such task or service: {reference}"))
-        }
-        error => error.into(),
-    };
     let mut ids = LogSelector::default();
     for reference in &selector.service_ids {
-        let service = view.resolve::<Service>(reference).map_err(|e| not_found(e, reference))?;
+        let service = view.resolve::<Service>(reference).map_err(|e| unresolved(e, reference))?;
         ids.service_ids.push(service.id.clone());
     }
     for reference in &selector.task_ids {
-        let task = view.resolve::<Task>(reference).map_err(|e| not_found(e, reference))?;
+        let task = view.resolve::<Task>(reference).map_err(|e| unresolved(e, reference))?;
         ids.task_ids.push(task.id.clone());
     }
+
     // Remove duplicates, because the subscription scans the tasks of each entry after every commit.
     for list in [&mut ids.service_ids, &mut ids.task_ids] {
         list.sort_unstable();
@@ -192,17 +196,25 @@ fn resolve_selector(view: &View, selector: &LogSelector) -> Result<LogSelector, 
     Ok(ids)
 }
 
+fn unresolved(error: ResolveError, reference: &str) -> ApiError {
+    match error {
+        ResolveError::NotFound { .. } => {
+            ApiError::NotFound(format!("no such task or service: {reference}"))
+        }
+        error => error.into(),
+    }
+}
+
 fn check_selector(view: &View, selector: &LogSelector, access_log: bool) -> Result<(), ApiError> {
     let is_enabled = view.cluster().is_some_and(|cluster| cluster.http_settings().access_log);
-    let problem = match access_log {
-        false if *selector == LogSelector::default() => {
-            "log selector must specify at least one service or task"
-        }
-        true if !selector.task_ids.is_empty() => "access logs are selected by service, not by task",
-        true if !is_enabled => {
-            "access logs are disabled: enable them with 'swarmctl update --http-access-log'"
-        }
-        _ => return Ok(()),
+    let problem = if !access_log && *selector == LogSelector::default() {
+        "log selector must specify at least one service or task"
+    } else if access_log && !selector.task_ids.is_empty() {
+        "access logs are selected by service, not by task"
+    } else if access_log && !is_enabled {
+        "access logs are disabled: enable them with 'swarmctl update --http-access-log'"
+    } else {
+        return Ok(());
     };
     Err(ApiError::Invalid(problem.into()))
 }
@@ -230,9 +242,11 @@ impl SubscriptionDriver {
                     return;
                 }
             }
+
             if finished {
                 return;
             }
+
             should_discover = tokio::select! {
                 () = self.sink.closed() => return,
                 () = self.wakeup.notified() => false,
@@ -259,6 +273,7 @@ impl SubscriptionDriver {
         else {
             return (Vec::new(), true);
         };
+
         let mut read_errors =
             if should_discover { subscription.discover_tasks(view, now) } else { Vec::new() };
         read_errors.extend(subscription.advance(listeners, view, now));

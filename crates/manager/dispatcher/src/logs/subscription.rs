@@ -21,11 +21,11 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node's selected tasks and read progress.
 struct NodeProgress {
-    // The selected tasks on this node: service ID by task ID.
+    /// The selected tasks on this node: service ID by task ID.
     service_by_task: BTreeMap<String, String>,
     /// IDs of the tasks whose logs have not been requested from the node yet.
     unrequested_tasks: BTreeSet<String>,
-    // The node reconnected. Its existing lines were already read, so only new lines are requested.
+    /// The node reconnected. Its existing lines were already read, so only new lines are requested.
     is_resuming: bool,
     has_sent_request: bool,
     /// Whether the node has sent all logs or is no longer waited for.
@@ -55,8 +55,15 @@ impl Subscription {
         options: LogOptions,
         sink: mpsc::Sender<SubscribeLogsMessage>,
     ) -> Self {
-        let (nodes, reported_unscheduled) = (BTreeMap::new(), BTreeSet::new());
-        Self { id, selector, service_names: Vec::new(), options, sink, nodes, reported_unscheduled }
+        Self {
+            id,
+            selector,
+            service_names: Vec::new(),
+            options,
+            sink,
+            nodes: BTreeMap::new(),
+            reported_unscheduled: BTreeSet::new(),
+        }
     }
 
     /// Returns the sender for the subscriber's messages.
@@ -71,6 +78,7 @@ impl Subscription {
             self.discover_proxies(view, now);
             return read_errors;
         }
+
         for task in selected_tasks(view, &self.selector, self.options.include_replaced) {
             if task.node_id.is_empty() {
                 if !self.options.follow && self.reported_unscheduled.insert(task.id.clone()) {
@@ -81,6 +89,7 @@ impl Subscription {
             if !self.is_readable(task) {
                 continue;
             }
+
             let progress =
                 self.nodes.entry(task.node_id.clone()).or_insert_with(|| NodeProgress::new(now));
             if progress.service_by_task.insert(task.id.clone(), task.service_id.clone()).is_none() {
@@ -95,14 +104,17 @@ impl Subscription {
     fn discover_proxies(&mut self, view: &View, now: Instant) {
         if self.service_names.is_empty() {
             // Services cannot be renamed. The ID of one that was just removed matches no record.
-            let name = |id: &String| {
-                view.get::<Service>(id).map_or(id.as_str(), Service::spec_name).to_owned()
-            };
-            self.service_names = self.selector.service_ids.iter().map(name).collect();
+            for id in &self.selector.service_ids {
+                let name = view.get::<Service>(id).map_or(id.as_str(), Service::spec_name);
+                self.service_names.push(name.to_owned());
+            }
         }
-        let is_new = |node: &&Node| !self.nodes.contains_key(&node.id) && is_proxy_node(view, node);
-        let added: Vec<&Node> = view.all::<Node>().filter(is_new).collect();
-        for node in added {
+
+        for node in view.all::<Node>() {
+            if self.nodes.contains_key(&node.id) || !is_proxy_node(view, node) {
+                continue;
+            }
+
             let mut progress = NodeProgress::new(now);
             progress.service_by_task.insert(node.id.clone(), String::new());
             progress.unrequested_tasks.insert(node.id.clone());
@@ -119,8 +131,8 @@ impl Subscription {
     pub fn advance(&mut self, listeners: &mut Listeners, view: &View, now: Instant) -> Vec<String> {
         let mut read_errors = Vec::new();
         let follow = self.options.follow;
-        // Do not time out nodes that are blocked by a stalled subscriber.
-        let stalled = self.sink.capacity() == 0;
+        let is_stalled = self.sink.capacity() == 0;
+
         for (node_id, progress) in &mut self.nodes {
             if !progress.unrequested_tasks.is_empty() {
                 let mut message = progress.build_request(&self.id, &self.options);
@@ -134,18 +146,31 @@ impl Subscription {
                     progress.reported_unavailable = true;
                     progress.done = !follow;
                 }
-            } else if stalled {
+                continue;
+            }
+
+            // A node that is blocked by a slow subscriber is not unresponsive.
+            if is_stalled {
                 progress.last_activity = now;
-            } else if !follow && !progress.done && !listeners.is_connected(node_id) {
+                continue;
+            }
+
+            // In follow mode, a node may be silent indefinitely, and may reconnect.
+            if follow || progress.done {
+                continue;
+            }
+
+            if !listeners.is_connected(node_id) {
                 read_errors.push(format!("node {} disconnected", hostname(view, node_id)));
                 progress.done = true;
-            } else if !follow && !progress.done && progress.is_idle_for(now, RESPONSE_TIMEOUT) {
+            } else if progress.is_idle_for(now, RESPONSE_TIMEOUT) {
                 let secs = RESPONSE_TIMEOUT.as_secs();
                 let node = hostname(view, node_id);
                 read_errors.push(format!("node {node} did not respond within {secs} s"));
                 progress.done = true;
             }
         }
+
         read_errors
     }
 
@@ -176,6 +201,7 @@ impl Subscription {
     ) -> Option<Vec<LogMessage>> {
         let progress = self.nodes.get_mut(node_id)?;
         progress.last_activity = now;
+
         messages.retain_mut(|message| {
             let Some(context) = &mut message.context else { return false };
             let Some(service_id) = progress.service_by_task.get(&context.task_id) else {
@@ -183,9 +209,13 @@ impl Subscription {
             };
             node_id.clone_into(&mut context.node_id);
             service_id.clone_into(&mut context.service_id);
+
             // An embedded newline could be used to forge a line from another task.
-            let newlines = message.data.iter_mut().filter(|byte| **byte == b'\n');
-            newlines.for_each(|byte| *byte = b' ');
+            for byte in &mut message.data {
+                if *byte == b'\n' {
+                    *byte = b' ';
+                }
+            }
             true
         });
         Some(messages)
@@ -275,19 +305,23 @@ fn current_tasks<'a>(tasks: impl Iterator<Item = &'a Task>) -> Vec<&'a Task> {
         let global_task_node = if task.slot == 0 { task.node_id.as_str() } else { "" };
         slots.entry((task.slot, global_task_node)).or_default().push(task);
     }
-    let selected = slots.into_values().flat_map(|tasks| {
-        let (terminated, mut selected): (Vec<&Task>, Vec<&Task>) =
+
+    let mut selected = Vec::new();
+    for tasks in slots.into_values() {
+        let (terminated, current): (Vec<&Task>, Vec<&Task>) =
             tasks.into_iter().partition(|task| task.is_terminal());
-        if !selected.iter().any(|task| has_started(task)) {
-            let created_index =
-                |task: &&&Task| task.meta.as_ref().map_or(0, |meta| meta.created_index);
+        let has_logs = current.iter().any(|task| has_started(task));
+        selected.extend(current);
+
+        if !has_logs {
+            let with_logs = terminated.into_iter().filter(|task| has_started(task));
             selected.extend(
-                terminated.iter().filter(|task| has_started(task)).max_by_key(created_index),
+                with_logs
+                    .max_by_key(|task| task.meta.as_ref().map_or(0, |meta| meta.created_index)),
             );
         }
-        selected
-    });
-    selected.collect()
+    }
+    selected
 }
 
 fn is_down(view: &View, node_id: &str) -> bool {

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use prost_types::Timestamp;
 use swarm_api::{Cluster, ManagerStatus, NodeTlsInfo, RemovedNode, RootCa};
 
 use super::*;

@@ -47,6 +47,7 @@ impl CanaryRecord {
         if self.step != step {
             *self = CanaryRecord { step, ..CanaryRecord::default() };
         }
+
         // The late reports of a superseded canary version must not make the stable version look worse.
         let is_stable = entry.spec_version <= service.previous_spec_version;
         let is_canary = entry.spec_version == service.spec_version;
@@ -55,6 +56,7 @@ impl CanaryRecord {
         if step.is_none() || !is_split || !(is_canary || is_stable) {
             return;
         }
+
         let node = self.by_node.entry(node_id.to_owned()).or_default();
         let counts = if is_canary { &mut node.canary } else { &mut node.stable };
         if counts.requests < MAX_REQUESTS {

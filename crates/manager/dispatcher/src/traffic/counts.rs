@@ -48,11 +48,12 @@ impl TrafficCounts {
     }
 
     fn combine(&self, other: &Self, operation: fn(u64, u64) -> u64) -> Self {
-        let bucket = |i: usize| operation(self.latency_buckets[i], other.latency_buckets[i]);
         Self {
             requests: operation(self.requests, other.requests),
             errors: operation(self.errors, other.errors),
-            latency_buckets: std::array::from_fn(bucket),
+            latency_buckets: std::array::from_fn(|i| {
+                operation(self.latency_buckets[i], other.latency_buckets[i])
+            }),
         }
     }
 }

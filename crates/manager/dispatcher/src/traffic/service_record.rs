@@ -61,14 +61,21 @@ impl ServiceRecord {
 
     /// Returns the average rates in the last `window`.
     pub(super) fn rate(&self, now: Instant, window: Duration) -> TrafficRate {
-        let mut rate = TrafficRate::default();
-        let recent = || self.slots.iter().filter(|slot| now - slot.start < window);
-        if !window.is_zero() {
-            let requests = recent().fold(0.0, |sum, slot| sum + slot.requests as f64);
-            let errors = recent().fold(0.0, |sum, slot| sum + slot.errors as f64);
-            rate.requests_per_second = requests / window.as_secs_f64();
-            rate.errors_per_second = errors / window.as_secs_f64();
+        if window.is_zero() {
+            return TrafficRate::default();
         }
-        rate
+
+        let mut requests = 0.0;
+        let mut errors = 0.0;
+        for slot in self.slots.iter().filter(|slot| now - slot.start < window) {
+            requests += slot.requests as f64;
+            errors += slot.errors as f64;
+        }
+
+        TrafficRate {
+            requests_per_second: requests / window.as_secs_f64(),
+            errors_per_second: errors / window.as_secs_f64(),
+            ..TrafficRate::default()
+        }
     }
 }

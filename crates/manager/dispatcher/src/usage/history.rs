@@ -69,14 +69,18 @@ impl Level {
         factor: usize,
         capacity: usize,
     ) -> Option<PackedSample> {
-        self.sum.iter_mut().zip(sample.values).for_each(|(sum, value)| *sum += value);
+        for (sum, value) in self.sum.iter_mut().zip(sample.values) {
+            *sum += value;
+        }
         self.count += 1;
         if self.count < factor {
             return None;
         }
+
         let values = std::mem::take(&mut self.sum).map(|sum| sum / self.count as f32);
         self.count = 0;
         let mean = PackedSample { timestamp: sample.timestamp, values };
+
         if self.samples.len() == capacity {
             self.samples.pop_front();
         } else if self.samples.is_empty() {
@@ -103,7 +107,9 @@ impl History {
 
     /// Returns the samples since `from` (seconds since the epoch), oldest first, at the highest available resolution.
     pub fn since(&self, from: i64) -> Vec<UsageSample> {
-        let (from, mut until) = (clamp_seconds(from), u32::MAX);
+        // Each level contributes only the period before the oldest sample of the finer levels.
+        let from = clamp_seconds(from);
+        let mut until = u32::MAX;
         let mut newest_first = Vec::new();
         for level in &self.0 {
             let in_range =
@@ -111,6 +117,7 @@ impl History {
             newest_first.extend(in_range.map(PackedSample::unpack));
             until = level.samples.front().map_or(until, |oldest| oldest.timestamp.min(until));
         }
+
         newest_first.reverse();
         newest_first
     }
