@@ -19,6 +19,7 @@ pub(crate) fn assign_best(
     let chosen =
         search.spread_tree(cluster, &ranking).assign(&mut Assigner { cluster, search, task_id });
     cluster.rankings.put_back(profile, ranking);
+
     chosen.map(|index| cluster.rankings.node_ids[index].to_string())
 }
 
@@ -51,6 +52,8 @@ pub(crate) fn preempt_or_reject(
     task: &Candidate<'_>,
     reason: impl FnOnce() -> String,
 ) -> Outcome {
-    preempt(cluster, search, task)
-        .map_or_else(|| Outcome::Unschedulable(reason()), Outcome::Preempt)
+    match preempt(cluster, search, task) {
+        Some(preemption) => Outcome::Preempt(preemption),
+        None => Outcome::Unschedulable(reason()),
+    }
 }

@@ -46,12 +46,13 @@ impl ClusterView {
         let Some(info) = self.nodes.get_mut(&task.node_id).map(Arc::make_mut) else { return };
         self.rankings.invalidate();
         info.release(&task.id);
+
         let state = task.state();
         if task.occupies_node() {
             let not_evicted = task.eviction_reason.is_empty();
             let active = not_evicted && task.desired_state() <= TaskState::Complete;
-            let (reservation, generic_resources) =
-                (self.reservations.for_task(task), task.assigned_generic_resources.clone());
+            let reservation = self.reservations.for_task(task);
+            let generic_resources = task.assigned_generic_resources.clone();
             info.insert_task(&task.id, PlacedTask { reservation, generic_resources, active });
         }
         if matches!(state, TaskState::Failed | TaskState::Rejected) {
@@ -66,8 +67,13 @@ impl ClusterView {
         {
             return;
         }
-        old.into_iter().for_each(|task| self.remove_task(task));
-        new.into_iter().for_each(|task| self.put_task(task));
+
+        if let Some(task) = old {
+            self.remove_task(task);
+        }
+        if let Some(task) = new {
+            self.put_task(task);
+        }
     }
 
     /// Releases the resources of a task.
@@ -116,10 +122,10 @@ impl ClusterView {
 
 /// Returns whether the change from `old` to `new` leaves the task's reservation unchanged.
 fn has_same_reservation(old: &Task, new: &Task) -> bool {
-    let key = |task: &Task| (task.desired_state, task.spec_version);
     old.occupies_node()
         && new.occupies_node()
-        && key(old) == key(new)
+        && old.desired_state == new.desired_state
+        && old.spec_version == new.spec_version
         && old.node_id == new.node_id
         && old.eviction_reason == new.eviction_reason
         && old.assigned_generic_resources == new.assigned_generic_resources

@@ -1,6 +1,5 @@
 //! Explains why each node is or is not eligible for a task, using the same filters and ranking as scheduling.
 
-use swarm_api::feature_gate::Feature;
 use swarm_api::size::format_binary;
 use swarm_api::{Node, NodeAvailability, Protocol, port};
 
@@ -51,6 +50,7 @@ pub fn explain(cluster: &ClusterView, group: &TaskGroup<'_>, now_ns: i64) -> Vec
             has_volumes: false,
         })
         .collect();
+
     for (position, index) in search.ranked_nodes(cluster, usize::MAX).into_iter().enumerate() {
         fits[index].rank = position + 1;
     }
@@ -76,18 +76,18 @@ impl Requirements {
             Filter::Plugin => {
                 let missing =
                     self.drivers.iter().filter(|driver| is_driver_missing(&info.node, driver));
-                let describe = |(kind, name): &(&str, String)| {
-                    format!("missing {} driver {name}", kind.to_lowercase())
-                };
-                missing.map(describe).collect()
+                missing
+                    .map(|(kind, name)| format!("missing {} driver {name}", kind.to_lowercase()))
+                    .collect()
             }
             Filter::FeatureLevel => {
                 let unsupported =
                     self.features.iter().filter(|feature| !info.node.supports(feature));
-                let describe = |feature: &&Feature| {
-                    format!("swarmd is too old for {}: upgrade the node", feature.name)
-                };
-                unsupported.map(describe).collect()
+                unsupported
+                    .map(|feature| {
+                        format!("swarmd is too old for {}: upgrade the node", feature.name)
+                    })
+                    .collect()
             }
             Filter::Constraints => self.unmet_constraints(&info.node),
             Filter::Platform => vec![self.describe_platform_mismatch(&info.node)],
@@ -128,8 +128,10 @@ impl Requirements {
 
     fn describe_platform_mismatch(&self, node: &Node) -> String {
         let platform = node.description.as_ref().and_then(|d| d.platform.as_ref());
-        let actual = platform
-            .map_or_else(|| "unknown".to_owned(), |p| platform_name(&normalize_platform(p)));
+        let actual = match platform {
+            Some(platform) => platform_name(&normalize_platform(platform)),
+            None => "unknown".to_owned(),
+        };
         let supported: Vec<String> = self.platforms.iter().map(platform_name).collect();
         format!("the image requires {}, but the node is {actual}", supported.join(", "))
     }
@@ -159,8 +161,9 @@ fn describe_shortage(shortage: Shortage<'_>) -> String {
 }
 
 fn platform_name((os, arch): &(String, String)) -> String {
-    let part = |text: &str| if text.is_empty() { "any".to_owned() } else { text.to_owned() };
-    format!("{}/{}", part(os), part(arch))
+    let os = if os.is_empty() { "any" } else { os };
+    let arch = if arch.is_empty() { "any" } else { arch };
+    format!("{os}/{arch}")
 }
 
 fn port_name((protocol, number): &(i32, u32)) -> String {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use swarm_api::constraint::Constraint;
 use swarm_api::feature_gate::{self, Feature};
 use swarm_api::gpu::MissingDevice;
-use swarm_api::{HostAccess, Node, Platform, Plugin, TaskSpec, mount};
+use swarm_api::{HostAccess, Node, Platform, TaskSpec, mount};
 
 use crate::node::NodeInfo;
 use crate::reservation::Reservation;
@@ -66,6 +66,7 @@ impl Requirements {
         let mounts = spec.container.as_ref().map_or(&[][..], |c| &c.mounts);
         let access = host_access(spec);
         let joined_services = access.iter().flat_map(|access| access.joined_services());
+
         Requirements {
             devices: access.filter(|access| access.has_cdi_devices()).cloned(),
             joined_services: joined_services.map(str::to_owned).collect(),
@@ -100,10 +101,10 @@ impl Requirements {
             Filter::FeatureLevel => {
                 !self.features.iter().all(|feature| info.node.supports(feature))
             }
-            Filter::Constraints => {
-                let all_match = |all: &Vec<Constraint>| all.iter().all(|c| c.matches(&info.node));
-                !self.constraints.as_ref().is_some_and(all_match)
-            }
+            Filter::Constraints => match &self.constraints {
+                Some(constraints) => !constraints.iter().all(|c| c.matches(&info.node)),
+                None => true,
+            },
             Filter::Platform => !matches_platform(&self.platforms, &info.node),
             Filter::Devices => missing_device(self.devices.as_ref(), &info.node).is_some(),
             Filter::JoinedService => {
@@ -111,8 +112,9 @@ impl Requirements {
             }
             Filter::HostPort => !info.has_free_ports(&self.reservation),
             Filter::MaxReplicas => {
-                let replicas = || info.active_for_service(&self.reservation.service_id) as u64;
-                self.max_replicas > 0 && replicas() >= self.max_replicas
+                self.max_replicas > 0
+                    && info.active_for_service(&self.reservation.service_id) as u64
+                        >= self.max_replicas
             }
             Filter::SingleWriter => {
                 self.is_exclusive_writer
@@ -127,10 +129,14 @@ pub fn matches_placement(node: &Node, spec: &TaskSpec) -> bool {
     if missing_device(host_access(spec), node).is_some() {
         return false;
     }
+
     let Some(placement) = &spec.placement else { return true };
     let platforms: Vec<_> = placement.platforms.iter().map(normalize_platform).collect();
-    let is_met = |text: &String| Constraint::parse(text).is_ok_and(|c| c.matches(node));
-    placement.constraints.iter().all(is_met) && matches_platform(&platforms, node)
+    let meets_constraints = placement
+        .constraints
+        .iter()
+        .all(|text| Constraint::parse(text).is_ok_and(|c| c.matches(node)));
+    meets_constraints && matches_platform(&platforms, node)
 }
 
 fn host_access(spec: &TaskSpec) -> Option<&HostAccess> {
@@ -147,10 +153,13 @@ fn matches_platform(platforms: &[(String, String)], node: &Node) -> bool {
     if platforms.is_empty() {
         return true;
     }
+
     let platform = node.description.as_ref().and_then(|d| d.platform.as_ref());
     let Some((os, arch)) = platform.map(normalize_platform) else { return false };
-    let fits = |required: &str, actual: &str| required.is_empty() || required == actual;
-    platforms.iter().any(|(o, a)| fits(o, &os) && fits(a, &arch))
+    platforms.iter().any(|(required_os, required_arch)| {
+        (required_os.is_empty() || *required_os == os)
+            && (required_arch.is_empty() || *required_arch == arch)
+    })
 }
 
 fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, String)> {
@@ -162,31 +171,40 @@ fn required_drivers(spec: &TaskSpec, networks: &[&str]) -> Vec<(&'static str, St
         ("Log", known.map_or(driver.name.as_str(), |known| known.name()))
     });
     let networks = networks.iter().map(|driver| ("Network", *driver));
-    let is_builtin = |(kind, name): &(&'static str, &str)| {
-        BUILTIN_DRIVERS
-            .iter()
-            .any(|(builtin_kind, names)| builtin_kind == kind && names.contains(name))
-    };
-    let external = volumes.chain(log).chain(networks).filter(|driver| !is_builtin(driver));
-    external.map(|(kind, name)| (kind, name.to_owned())).collect()
+
+    let all = volumes.chain(log).chain(networks);
+    all.filter(|(kind, name)| !is_builtin(kind, name))
+        .map(|(kind, name)| (kind, name.to_owned()))
+        .collect()
+}
+
+fn is_builtin(kind: &str, name: &str) -> bool {
+    BUILTIN_DRIVERS
+        .iter()
+        .any(|(builtin_kind, names)| *builtin_kind == kind && names.contains(&name))
 }
 
 /// Returns whether the node lists plugins of this kind but not the specified driver. A `:latest` suffix on plugin names
 /// is ignored.
 pub(crate) fn is_driver_missing(node: &Node, (kind, name): &(&'static str, String)) -> bool {
     let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-    let mut listed = engine.into_iter().flat_map(|e| &e.plugins).filter(|p| p.kind == *kind);
-    let is_match = |plugin: &Plugin| {
-        plugin.name.trim_end_matches(":latest") == name.trim_end_matches(":latest")
-    };
-    listed.clone().next().is_some() && !listed.any(is_match)
+    let mut listed =
+        engine.into_iter().flat_map(|e| &e.plugins).filter(|p| p.kind == *kind).peekable();
+    if listed.peek().is_none() {
+        return false;
+    }
+
+    let name = name.trim_end_matches(":latest");
+    !listed.any(|plugin| plugin.name.trim_end_matches(":latest") == name)
 }
 
 /// Formats the `no suitable node (…)` message from the failed filters.
 pub(crate) fn no_suitable_node_message(failed: impl Iterator<Item = Filter>) -> String {
-    match summarize_failures(failed) {
-        details if details.is_empty() => "no suitable node".to_owned(),
-        details => format!("no suitable node ({details})"),
+    let details = summarize_failures(failed);
+    if details.is_empty() {
+        "no suitable node".to_owned()
+    } else {
+        format!("no suitable node ({details})")
     }
 }
 
@@ -196,6 +214,7 @@ pub(crate) fn summarize_failures(failed: impl Iterator<Item = Filter>) -> String
     for filter in failed {
         *counts.entry(filter).or_default() += 1;
     }
+
     let mut counts: Vec<_> = counts.into_iter().collect();
     // The sort is stable, so ties remain in filter order.
     counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));

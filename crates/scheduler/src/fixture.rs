@@ -48,7 +48,9 @@ pub(crate) fn task(id: &str, service: &str, node: &str, state: TaskState) -> Tas
 
 pub(crate) fn cluster(nodes: impl IntoIterator<Item = Node>) -> ClusterView {
     let mut cluster = ClusterView::default();
-    nodes.into_iter().for_each(|n| cluster.put_node(n));
+    for node in nodes {
+        cluster.put_node(node);
+    }
     cluster
 }
 
@@ -82,6 +84,7 @@ pub(crate) fn schedule_tasks(
         network_drivers: vec![],
         tasks,
     };
+
     let describe = |d: Decision| match d.outcome {
         Outcome::Assigned(id) => id,
         Outcome::Unschedulable(reason) => reason,
@@ -95,7 +98,9 @@ pub(crate) fn schedule_tasks(
 
 pub(crate) fn count_per_node(placed: &[String]) -> BTreeMap<&str, usize> {
     let mut counts = BTreeMap::new();
-    placed.iter().for_each(|p| *counts.entry(p.as_str()).or_default() += 1);
+    for node_id in placed {
+        *counts.entry(node_id.as_str()).or_default() += 1;
+    }
     counts
 }
 

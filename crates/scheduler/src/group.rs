@@ -30,6 +30,13 @@ pub struct Candidate<'a> {
     pub predecessor: Option<Predecessor<'a>>,
 }
 
+impl Candidate<'_> {
+    /// Returns whether the task may be placed on the node: it is preassigned to that node or to none.
+    pub(crate) fn allows_node(&self, node_id: &str) -> bool {
+        self.node_id.is_none_or(|preassigned| preassigned == node_id)
+    }
+}
+
 /// Scheduling decision for one task.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision {

@@ -85,9 +85,11 @@ impl NodeInfo {
         if self.failures.is_empty() {
             return 0;
         }
+
         let key = (service_id.to_owned(), spec_version);
-        let recent = |at: &&i64| now_ns.saturating_sub(**at) <= FAILURE_WINDOW_NS;
-        let count = self.failures.get(&key).map_or(0, |f| f.values().filter(recent).count());
+        let Some(times) = self.failures.get(&key) else { return 0 };
+        let count =
+            times.values().filter(|at| now_ns.saturating_sub(**at) <= FAILURE_WINDOW_NS).count();
         if count >= FAILURE_THRESHOLD { count } else { 0 }
     }
 
@@ -110,6 +112,7 @@ impl NodeInfo {
         Some(placed)
     }
 
+    /// Adds (`sign` = 1) or removes (`sign` = -1) the task's share of the resources and counters.
     fn update_counts(&mut self, placed: &PlacedTask, sign: i64) {
         let reservation = &placed.reservation;
         self.resources.update_reserved(reservation, &placed.generic_resources, sign);
@@ -126,6 +129,7 @@ impl NodeInfo {
         if self.failures.is_empty() {
             return;
         }
+
         let key = (task.service_id.clone(), task.spec_version);
         if let Some(times) = self.failures.get_mut(&key) {
             times.remove(&task.id);
@@ -138,8 +142,10 @@ impl NodeInfo {
     pub(crate) fn record_failure(&mut self, task: &Task) {
         let failed_at = task.status.as_ref().and_then(|s| s.timestamp.as_ref());
         let failed_at = failed_at.map_or(0, to_nanos);
+
         let times = self.failures.entry((task.service_id.clone(), task.spec_version)).or_default();
         times.insert(task.id.clone(), failed_at);
+
         if times.len() > MAX_RECORDED_FAILURES
             && let Some(oldest) =
                 times.iter().min_by_key(|(_, failed_at)| **failed_at).map(|(id, _)| id.clone())

@@ -35,9 +35,15 @@ impl Nodes {
     pub(crate) fn get_or_insert(&mut self, id: &str) -> &mut Arc<NodeInfo> {
         let index = self.sorted.partition_point(|(other, _)| **other < *id);
         if !self.positions.contains_key(id) {
+            // Nodes usually arrive in ID order, so that no position has to shift.
             if index < self.sorted.len() {
-                self.positions.values_mut().filter(|p| **p >= index).for_each(|p| *p += 1);
+                for position in self.positions.values_mut() {
+                    if *position >= index {
+                        *position += 1;
+                    }
+                }
             }
+
             let id: Arc<str> = id.into();
             self.positions.insert(Arc::clone(&id), index);
             self.sorted.insert(index, (id, Arc::default()));
@@ -48,7 +54,11 @@ impl Nodes {
     pub(crate) fn remove(&mut self, id: &str) {
         let Some(index) = self.positions.remove(id) else { return };
         self.sorted.remove(index);
-        self.positions.values_mut().filter(|p| **p > index).for_each(|p| *p -= 1);
+        for position in self.positions.values_mut() {
+            if *position > index {
+                *position -= 1;
+            }
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<NodeInfo>)> {

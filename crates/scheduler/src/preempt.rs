@@ -1,6 +1,7 @@
 //! Preemption of lower-priority tasks. Resources of tasks that are already stopping are treated as free, so no task is
 //! preempted unnecessarily.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::cluster::ClusterView;
@@ -9,8 +10,20 @@ use crate::group::{Candidate, Preemption};
 use crate::node::{NodeInfo, PlacedTask};
 use crate::search::NodeSearch;
 
-/// Cost of preempting on a node: the highest priority among the victims, then their number. Lower is better.
-type Cost = (Option<i32>, usize);
+/// The tasks that must stop on a node for one more task to fit.
+#[derive(Default)]
+struct Victims {
+    task_ids: Vec<String>,
+    /// `None` if there are no victims.
+    highest_priority: Option<i32>,
+}
+
+impl Victims {
+    /// Returns the cost of the preemption. Lower is better.
+    fn cost(&self) -> (Option<i32>, usize) {
+        (self.highest_priority, self.task_ids.len())
+    }
+}
 
 /// Selects the node with the lowest preemption cost and reserves the task's resources on it.
 pub(crate) fn preempt(
@@ -21,85 +34,90 @@ pub(crate) fn preempt(
     let ClusterView { nodes, priorities, rankings, .. } = cluster;
     let priorities = priorities.as_ref()?;
     rankings.invalidate();
-    let service_priority = |service: &str| priorities.get(service).copied().unwrap_or(0);
-    let task_priority = service_priority(search.group.service_id);
-    let mut best_candidate: Option<(Cost, String, Vec<String>)> = None;
-    let is_allowed = |id: &str| task.node_id.is_none_or(|preassigned| preassigned == id);
-    for (node_id, info) in nodes.iter_mut().filter(|(id, _)| is_allowed(id)) {
+
+    let mut best: Option<(String, Victims)> = None;
+    for (node_id, info) in nodes.iter_mut().filter(|(id, _)| task.allows_node(id)) {
         if Filter::NODE_FILTERS.into_iter().any(|filter| search.requirements.fails(filter, info)) {
             continue;
         }
-        let Some((cost, victims)) =
-            preemption_cost(Arc::make_mut(info), search, task_priority, &service_priority)
-        else {
+        let Some(victims) = select_victims(Arc::make_mut(info), search, priorities) else {
             continue;
         };
-        if best_candidate.as_ref().is_none_or(|(lowest, ..)| cost < *lowest) {
-            best_candidate = Some((cost, node_id.to_string(), victims));
+        if best.as_ref().is_none_or(|(_, cheapest)| victims.cost() < cheapest.cost()) {
+            best = Some((node_id.to_string(), victims));
         }
     }
-    let (_, node_id, victims) = best_candidate?;
+    let (node_id, victims) = best?;
+
+    // The victims now count as stopping, so the next task does not preempt them again.
     let info = Arc::make_mut(nodes.get_mut(node_id.as_str())?);
-    for id in &victims {
+    for id in &victims.task_ids {
         if let Some(placed) = info.release(id) {
             info.insert_task(id, PlacedTask { active: false, ..placed });
         }
     }
     info.reserve(task.task_id, &search.requirements.reservation);
-    Some(Preemption { node_id, victims })
+
+    Some(Preemption { node_id, victims: victims.task_ids })
 }
 
-/// Returns the cost and the tasks that must be preempted for one more task to fit. Restores `info` before returning.
-fn preemption_cost(
+/// Returns the tasks that must be preempted for one more task to fit, or `None` if preempting all
+/// tasks of lower priority is not enough. Tries removals on `info`, and restores it afterwards.
+fn select_victims(
     info: &mut NodeInfo,
     search: &NodeSearch<'_>,
-    task_priority: i32,
-    service_priority: &impl Fn(&str) -> i32,
-) -> Option<(Cost, Vec<String>)> {
-    let is_stopping = |placed: &PlacedTask| !placed.active;
-    let mut removed: Vec<(String, PlacedTask)> =
-        remove_matching(info, |placed| is_stopping(placed));
-    let mut candidates: Vec<(i32, String)> = info
-        .tasks
-        .iter()
-        .map(|(id, placed)| (service_priority(&placed.reservation.service_id), id.to_string()))
-        .filter(|(priority, _)| *priority < task_priority)
-        .collect();
+    priorities: &HashMap<String, i32>,
+) -> Option<Victims> {
+    let mut removed = release_stopping_tasks(info);
+
+    let own_priority = priorities.get(search.group.service_id).copied().unwrap_or(0);
+    let mut candidates = Vec::new();
+    for (id, placed) in &info.tasks {
+        let priority = priorities.get(&*placed.reservation.service_id).copied().unwrap_or(0);
+        if priority < own_priority {
+            candidates.push((priority, id.to_string()));
+        }
+    }
     candidates.sort_unstable();
-    let fits = |info: &NodeInfo| search.requirements.first_failed(info).is_none();
-    let mut victims: Vec<(i32, String, PlacedTask)> = Vec::new();
+
+    // Remove tasks, lowest priority first, until the new one fits.
+    let mut released = Vec::new();
     for (priority, id) in candidates {
-        if fits(info) {
+        if fits(search, info) {
             break;
         }
-        victims.extend(info.release(&id).map(|placed| (priority, id, placed)));
-    }
-    let is_feasible = fits(info);
-    let mut displaced = Vec::new();
-    let mut highest_priority = None;
-    // Restore victims that need not stop, highest priority first.
-    for (priority, id, placed) in victims.into_iter().rev() {
-        info.insert_task(&id, placed);
-        if is_feasible && !fits(info) {
-            removed.extend(info.release(&id).map(|placed| (id.clone(), placed)));
-            highest_priority = highest_priority.max(Some(priority));
-            displaced.push(id);
+        if let Some(placed) = info.release(&id) {
+            released.push((priority, id, placed));
         }
     }
-    removed.into_iter().for_each(|(id, placed)| info.insert_task(&id, placed));
-    is_feasible.then_some(((highest_priority, displaced.len()), displaced))
+    let is_feasible = fits(search, info);
+
+    // That may have been too many: a large task that was removed last can make the removal of a
+    // small one unnecessary. Put back all that still leave enough space, highest priority first.
+    let mut victims = Victims::default();
+    for (priority, id, placed) in released.into_iter().rev() {
+        info.insert_task(&id, placed);
+        if is_feasible && !fits(search, info) {
+            removed.extend(info.release(&id).map(|placed| (id.clone(), placed)));
+            victims.highest_priority = victims.highest_priority.max(Some(priority));
+            victims.task_ids.push(id);
+        }
+    }
+
+    for (id, placed) in removed {
+        info.insert_task(&id, placed);
+    }
+    is_feasible.then_some(victims)
 }
 
-fn remove_matching(
-    info: &mut NodeInfo,
-    predicate: impl Fn(&PlacedTask) -> bool,
-) -> Vec<(String, PlacedTask)> {
-    let ids: Vec<String> = info
-        .tasks
-        .iter()
-        .filter(|(_, placed)| predicate(placed))
-        .map(|(id, _)| id.to_string())
-        .collect();
+fn fits(search: &NodeSearch<'_>, info: &NodeInfo) -> bool {
+    search.requirements.first_failed(info).is_none()
+}
+
+/// Removes the tasks that are already stopping from the node, and returns them with their IDs.
+fn release_stopping_tasks(info: &mut NodeInfo) -> Vec<(String, PlacedTask)> {
+    let stopping = info.tasks.iter().filter(|(_, placed)| !placed.active);
+    let ids: Vec<String> = stopping.map(|(id, _)| id.to_string()).collect();
     ids.into_iter().filter_map(|id| Some((id.clone(), info.release(&id)?))).collect()
 }
 

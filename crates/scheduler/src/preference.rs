@@ -9,17 +9,18 @@ pub(crate) fn label_path<'n>(node: &'n Node, preferences: &[PlacementPreference]
 }
 
 fn label_value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
-    let strip = |prefix: &str| {
-        let head = descriptor.get(..prefix.len())?;
-        head.eq_ignore_ascii_case(prefix).then(|| &descriptor[prefix.len()..])
-    };
-    let label = if let Some(key) = strip("node.labels.") {
+    let label = if let Some(key) = strip_prefix_ignoring_case(descriptor, "node.labels.") {
         let annotations = node.spec.as_ref().and_then(|s| s.annotations.as_ref());
         annotations.and_then(|a| a.labels.get(key))
     } else {
-        let key = strip("engine.labels.")?;
+        let key = strip_prefix_ignoring_case(descriptor, "engine.labels.")?;
         let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
         engine.and_then(|e| e.labels.get(key))
     };
     Some(label.map_or("", String::as_str))
+}
+
+fn strip_prefix_ignoring_case<'t>(text: &'t str, prefix: &str) -> Option<&'t str> {
+    let (head, rest) = text.split_at_checked(prefix.len())?;
+    head.eq_ignore_ascii_case(prefix).then_some(rest)
 }

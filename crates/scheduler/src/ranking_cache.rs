@@ -79,6 +79,7 @@ impl Ranking {
             binpack: profile.binpack,
             applied_changes: 0,
         };
+
         let mut leaf_by_path: BTreeMap<Vec<&str>, usize> = BTreeMap::new();
         for (index, info) in nodes.enumerate() {
             let path = label_path(&info.node, &profile.preferences);
@@ -87,6 +88,7 @@ impl Ranking {
                 ranking.leaves.push(Leaf { path, ..Leaf::default() });
                 ranking.leaves.len() - 1
             });
+
             let fits =
                 !Filter::NODE_FILTERS.into_iter().any(|filter| requirements.fails(filter, info));
             let base = fits.then(|| BaseRank::new(info, index, profile.binpack));
@@ -147,7 +149,9 @@ impl Rankings {
     /// Records that the tasks of a node have changed.
     pub(crate) fn mark_changed_by_id(&mut self, node_id: &str) {
         // The ID is missing only if no ranking has been built yet.
-        self.changed_nodes.extend(self.node_ids.binary_search_by(|id| (**id).cmp(node_id)));
+        if let Ok(index) = self.node_ids.binary_search_by(|id| (**id).cmp(node_id)) {
+            self.mark_changed(index);
+        }
     }
 
     /// Removes the ranking for `profile` from the cache and updates it, or builds a new ranking. The caller returns it
@@ -161,12 +165,14 @@ impl Rankings {
         if self.node_ids.is_empty() {
             self.node_ids = nodes.keys().cloned().collect();
         }
+
         let position = self.cached.iter().position(|(cached, _)| cached == profile);
         let Some((_, mut ranking)) = position.map(|index| self.cached.remove(index)) else {
             let mut ranking = Ranking::new(nodes.values(), requirements, profile);
             ranking.applied_changes = self.changed_nodes.len();
             return ranking;
         };
+
         for index in &self.changed_nodes[ranking.applied_changes..] {
             if let Some(info) = nodes.at(*index) {
                 ranking.update(info, *index);

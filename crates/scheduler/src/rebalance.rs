@@ -1,6 +1,7 @@
 //! Rebalancing of tasks after nodes join or recover. Every move improves the balance under the ordering that `schedule`
 //! uses, so tasks are never moved back and rebalancing terminates.
 
+use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
 use crate::cluster::ClusterView;
@@ -50,20 +51,28 @@ pub fn rebalance(
     now_ns: i64,
     limits: RebalanceLimits,
 ) -> Vec<Move> {
+    let min_task_difference = limits.min_task_difference.max(2);
     let mut moves: Vec<Move> = Vec::new();
     let mut pending: Vec<&TaskGroup<'_>> = groups.iter().collect();
+
     while moves.len() < limits.max_moves && !pending.is_empty() {
-        let mut find = |group: &TaskGroup<'_>| {
-            best_move(cluster, group, now_ns, limits.min_task_difference.max(2), &moves)
-        };
-        let proposals: Vec<_> =
-            pending.iter().filter_map(|group| Some((*group, find(group)?))).collect();
-        let gain = |task_move: &Move| task_move.task_counts.0 - task_move.task_counts.1;
-        // Pick the first of equal moves for determinism.
-        let best = proposals.iter().min_by_key(|(_, m)| (m.imbalance, std::cmp::Reverse(gain(m))));
+        let mut proposals = Vec::new();
+        for group in pending {
+            if let Some(task_move) = best_move(cluster, group, now_ns, min_task_difference, &moves)
+            {
+                proposals.push((group, task_move));
+            }
+        }
+
+        // Prefer the most important imbalance, then the largest. The first of equal moves wins.
+        let best = proposals.iter().min_by_key(|(_, task_move)| {
+            let (source, destination) = task_move.task_counts;
+            (task_move.imbalance, Reverse(source - destination))
+        });
         let Some((group, task_move)) = best else { break };
         apply_move(cluster, group, task_move, now_ns);
         moves.push(task_move.clone());
+
         // Drop the groups that have no move. Moving the tasks of other groups only changes the total task counts, so it
         // is unlikely to create a move for them.
         pending = proposals.into_iter().map(|(group, _)| group).collect();
@@ -92,6 +101,8 @@ fn best_move(
     if search.uses_binpack() {
         return None;
     }
+
+    // Only a task on the most loaded node is considered.
     let loads = Loads::new(cluster, &search);
     let (task, from) = group
         .tasks
@@ -99,7 +110,9 @@ fn best_move(
         .filter_map(|task| Some((task.task_id, task.node_id?)))
         .filter(|(task_id, _)| moved.iter().all(|m| m.task_id != *task_id))
         .filter(|(_, node_id)| cluster.node(node_id).is_some())
-        .max_by_key(|(task_id, node_id)| (loads.for_node(node_id), std::cmp::Reverse(*task_id)))?;
+        .max_by_key(|(task_id, node_id)| (loads.for_node(node_id), Reverse(*task_id)))?;
+
+    // Ask the scheduler where it would place the task if it were not running yet.
     let info = cluster.node_mut(from)?;
     let placed = info.release(task)?;
     let chosen = search.ranked_nodes(cluster, 1).pop();
@@ -107,52 +120,62 @@ fn best_move(
     if let Some(info) = cluster.node_mut(from) {
         info.insert_task(task, placed);
     }
+
     let to = to.filter(|to| to != from)?;
-    let is_penalized = cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0);
-    let (imbalance, task_counts) =
-        loads.reduced_imbalance(from, &to, min_task_difference).filter(|_| !is_penalized)?;
+    if cluster.node(&to).is_some_and(|info| search.recent_failures(info) > 0) {
+        return None;
+    }
+
+    let (imbalance, task_counts) = loads.reduced_imbalance(from, &to, min_task_difference)?;
     Some(Move { task_id: task.to_owned(), from: from.to_owned(), to, imbalance, task_counts })
 }
 
-/// Load of each node in comparison order: the service's task count in each enclosing branch, the service's task count on
-/// the node, and the node's total task count.
+/// Load of each node, by node ID.
 struct Loads {
-    nodes: BTreeMap<String, (Vec<String>, Vec<usize>)>,
+    nodes: BTreeMap<String, Load>,
+}
+
+struct Load {
+    /// The node's label value at each level of the spread preferences.
+    path: Vec<String>,
+    /// In comparison order: the service's task count in each enclosing branch, the service's task
+    /// count on the node, and the node's total task count.
+    counts: Vec<usize>,
 }
 
 impl Loads {
     fn new(cluster: &ClusterView, search: &NodeSearch<'_>) -> Loads {
-        let mut branches: BTreeMap<Vec<String>, usize> = BTreeMap::new();
-        let paths: Vec<Vec<String>> = cluster
+        let service_id = search.group.service_id;
+        let paths: Vec<Vec<&str>> = cluster
             .nodes
             .values()
-            .map(|info| {
-                let path = label_path(&info.node, search.preferences());
-                path.into_iter().map(str::to_owned).collect()
-            })
+            .map(|info| label_path(&info.node, search.preferences()))
             .collect();
-        let service_tasks = |id: &str| {
-            cluster.node(id).map_or(0, |i| i.active_for_service(search.group.service_id))
-        };
-        for (id, path) in cluster.nodes.keys().zip(&paths) {
+
+        // A branch is identified by a prefix of the paths of its nodes.
+        let mut tasks_by_branch: BTreeMap<&[&str], usize> = BTreeMap::new();
+        for (info, path) in cluster.nodes.values().zip(&paths) {
             for depth in 1..=path.len() {
-                *branches.entry(path[..depth].to_vec()).or_default() += service_tasks(id);
+                *tasks_by_branch.entry(&path[..depth]).or_default() +=
+                    info.active_for_service(service_id);
             }
         }
-        let load = |(id, path): (&std::sync::Arc<str>, Vec<String>)| {
-            let branch = |depth: usize| branches.get(&path[..depth]).copied().unwrap_or(0);
-            let mut counts: Vec<usize> = (1..=path.len()).map(branch).collect();
-            counts.extend([
-                service_tasks(id),
-                cluster.node(id).map_or(0, |info| info.active_count()),
-            ]);
-            (id.to_string(), (path, counts))
-        };
-        Loads { nodes: cluster.nodes.keys().zip(paths).map(load).collect() }
+
+        let mut nodes = BTreeMap::new();
+        for ((id, info), path) in cluster.nodes.iter().zip(&paths) {
+            let mut counts: Vec<usize> =
+                (1..=path.len()).map(|depth| tasks_by_branch[&path[..depth]]).collect();
+            counts.push(info.active_for_service(service_id));
+            counts.push(info.active_count());
+
+            let path = path.iter().map(|value| (*value).to_owned()).collect();
+            nodes.insert(id.to_string(), Load { path, counts });
+        }
+        Loads { nodes }
     }
 
     fn for_node(&self, id: &str) -> Option<&[usize]> {
-        self.nodes.get(id).map(|(_, counts)| counts.as_slice())
+        self.nodes.get(id).map(|load| load.counts.as_slice())
     }
 
     /// Returns the imbalance that moving one task would reduce. Returns `None` if the move has no benefit or worsens a
@@ -163,21 +186,25 @@ impl Loads {
         to: &str,
         min_task_difference: usize,
     ) -> Option<(Imbalance, (usize, usize))> {
-        let ((from_path, source), (to_path, target)) = (self.nodes.get(from)?, self.nodes.get(to)?);
-        for (level, (source, target)) in source.iter().zip(target).enumerate() {
-            let (fixes, threshold) = match level {
-                // A move within a branch does not change the branch's count.
-                _ if level < from_path.len() && from_path[..=level] == to_path[..=level] => {
-                    continue;
-                }
-                _ if level < from_path.len() => (Imbalance::SpreadBranches, 2),
-                _ if level == from_path.len() => (Imbalance::ServiceTasks, 2),
-                _ => (Imbalance::TotalTasks, min_task_difference),
+        let from = self.nodes.get(from)?;
+        let to = self.nodes.get(to)?;
+        let branch_levels = from.path.len();
+
+        for (level, (&source, &target)) in from.counts.iter().zip(&to.counts).enumerate() {
+            // A move within a branch does not change the branch's count.
+            if level < branch_levels && from.path[..=level] == to.path[..=level] {
+                continue;
+            }
+
+            let (imbalance, threshold) = match level.cmp(&branch_levels) {
+                Ordering::Less => (Imbalance::SpreadBranches, 2),
+                Ordering::Equal => (Imbalance::ServiceTasks, 2),
+                Ordering::Greater => (Imbalance::TotalTasks, min_task_difference),
             };
-            match source.checked_sub(*target) {
-                Some(excess) if excess >= threshold => return Some((fixes, (*source, *target))),
+            match source.checked_sub(target) {
+                Some(excess) if excess >= threshold => return Some((imbalance, (source, target))),
                 // The move would only swap the counts, so the next level decides.
-                Some(1) if fixes != Imbalance::TotalTasks => {}
+                Some(1) if imbalance != Imbalance::TotalTasks => {}
                 _ => return None,
             }
         }

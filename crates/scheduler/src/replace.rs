@@ -15,28 +15,31 @@ pub(crate) fn schedule_replacement(
     task: &Candidate<'_>,
     old: Predecessor<'_>,
 ) -> Decision {
-    let decision = |outcome| Decision { task_id: task.task_id.to_owned(), outcome };
+    let task_id = task.task_id.to_owned();
+
     let mut overlap_failure = String::new();
     if old.may_overlap {
         if let Some(node_id) = try_assign(cluster, search, task) {
-            return decision(Outcome::Assigned(node_id));
+            return Decision { task_id, outcome: Outcome::Assigned(node_id) };
         }
         overlap_failure = summarize_candidates(cluster, search, task);
     }
+
+    // Try without the predecessor. It is put back afterwards, because it is still running.
     let placed = cluster.update_node_tasks(old.node_id, |info| info.release(old.task_id)).flatten();
-    let assigned = try_assign(cluster, search, task);
-    let reason = if assigned.is_none() {
-        summarize_candidates(cluster, search, task)
-    } else {
-        String::new()
-    };
+    let assigned = try_assign(cluster, search, task)
+        .ok_or_else(|| summarize_candidates(cluster, search, task));
     if let Some(placed) = placed {
         cluster.update_node_tasks(old.node_id, |info| info.insert_task(old.task_id, placed));
     }
-    decision(match assigned {
-        Some(node_id) => Outcome::StopFirst { node_id, reason: overlap_failure },
-        None => preempt_or_reject(cluster, search, task, || format!("no suitable node ({reason})")),
-    })
+
+    let outcome = match assigned {
+        Ok(node_id) => Outcome::StopFirst { node_id, reason: overlap_failure },
+        Err(reason) => {
+            preempt_or_reject(cluster, search, task, || format!("no suitable node ({reason})"))
+        }
+    };
+    Decision { task_id, outcome }
 }
 
 /// Assigns the task to its preassigned node, or otherwise to the best node. Returns `None` if it does not fit.
@@ -46,8 +49,12 @@ fn try_assign(
     task: &Candidate<'_>,
 ) -> Option<String> {
     let Some(node_id) = task.node_id else { return assign_best(cluster, search, task.task_id) };
+
     let requirements = &search.requirements;
-    cluster.node(node_id).filter(|info| requirements.first_failed(info).is_none())?;
+    if requirements.first_failed(cluster.node(node_id)?).is_some() {
+        return None;
+    }
+
     cluster
         .update_node_tasks(node_id, |info| info.reserve(task.task_id, &requirements.reservation))?;
     Some(node_id.to_owned())
@@ -59,12 +66,10 @@ fn summarize_candidates(
     search: &NodeSearch<'_>,
     task: &Candidate<'_>,
 ) -> String {
-    let is_allowed = |id: &str| task.node_id.is_none_or(|preassigned| preassigned == id);
-    let nodes = cluster.nodes.iter().filter(|(id, _)| is_allowed(id));
-    match summarize_failures(nodes.filter_map(|(_, info)| search.requirements.first_failed(info))) {
-        text if text.is_empty() => "assigned node no longer exists".to_owned(),
-        text => text,
-    }
+    let nodes = cluster.nodes.iter().filter(|(id, _)| task.allows_node(id));
+    let summary =
+        summarize_failures(nodes.filter_map(|(_, info)| search.requirements.first_failed(info)));
+    if summary.is_empty() { "assigned node no longer exists".to_owned() } else { summary }
 }
 
 #[cfg(test)]

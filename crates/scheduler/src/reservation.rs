@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use swarm_api::{PortConfig, PublishMode, ResourceRequirements, Resources, Task, TaskSpec};
+use swarm_api::{PortConfig, PublishMode, Resources, Task, TaskSpec};
 
 /// Number of reservations that later tasks can share. The tasks of several services are interleaved in a commit.
 const MAX_RECENT: usize = 16;
@@ -25,9 +25,8 @@ pub struct Reservation {
 impl Reservation {
     /// Computes the reservation of a task of `service_id` from its spec and published ports.
     pub fn new(service_id: &str, spec: &TaskSpec, ports: &[PortConfig]) -> Reservation {
-        let reserved = spec.resources.as_ref().and_then(reservations);
-        let is_static_host_port =
-            |p: &&PortConfig| p.mode() == PublishMode::Host && p.published != 0;
+        let reserved =
+            spec.resources.as_ref().and_then(|resources| resources.reservations.as_ref());
         Reservation {
             service_id: service_id.into(),
             service_name: String::new(),
@@ -36,7 +35,7 @@ impl Reservation {
             generic: reserved.map(generic_counts).unwrap_or_default(),
             host_ports: ports
                 .iter()
-                .filter(is_static_host_port)
+                .filter(|p| p.mode() == PublishMode::Host && p.published != 0)
                 .map(|p| (p.protocol, p.published))
                 .collect(),
         }
@@ -52,6 +51,7 @@ impl Reservation {
                 ..Reservation::default()
             },
         };
+
         let service_name = task.service_annotations.as_ref().map(|a| a.name.clone());
         Reservation { service_name: service_name.unwrap_or_default(), ..reservation }
     }
@@ -75,6 +75,7 @@ impl RecentReservations {
         if let Some(recent) = self.0.iter().find(|recent| ***recent == reservation) {
             return Arc::clone(recent);
         }
+
         let reservation = Arc::new(reservation);
         self.0.truncate(MAX_RECENT - 1);
         self.0.push_front(Arc::clone(&reservation));
@@ -82,13 +83,12 @@ impl RecentReservations {
     }
 }
 
-fn reservations(requirements: &ResourceRequirements) -> Option<&Resources> {
-    requirements.reservations.as_ref()
-}
-
 /// Returns the count of each generic resource kind, whether discrete or named.
 pub(crate) fn generic_counts(resources: &Resources) -> Vec<(String, i64)> {
-    let count =
-        |names: usize, discrete: i64| i64::try_from(names).unwrap_or(i64::MAX).max(discrete);
-    resources.generic.iter().map(|g| (g.kind.clone(), count(g.names.len(), g.count))).collect()
+    let mut counts = Vec::new();
+    for resource in &resources.generic {
+        let named = i64::try_from(resource.names.len()).unwrap_or(i64::MAX);
+        counts.push((resource.kind.clone(), named.max(resource.count)));
+    }
+    counts
 }

@@ -14,6 +14,16 @@ struct Amounts {
     generic: BTreeMap<String, i64>,
 }
 
+impl Amounts {
+    fn of(&self, kind: ResourceKind<'_>) -> i64 {
+        match kind {
+            ResourceKind::Cpus => self.nano_cpus,
+            ResourceKind::Memory => self.memory_bytes,
+            ResourceKind::Generic(kind) => self.generic.get(kind).copied().unwrap_or(0),
+        }
+    }
+}
+
 /// Total and reserved resources of a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeResources {
@@ -58,16 +68,18 @@ impl NodeResources {
     /// or a named resource no longer exists.
     pub fn try_reserve(&mut self, task: &Task) -> bool {
         let reservation = Reservation::from_task(task);
-        let exists = |claim: &GenericResource| {
-            let names = self.named_instances.get(&claim.kind);
-            claim.names.iter().all(|name| names.is_some_and(|names| names.contains(name)))
-        };
-        let fits = task.assigned_generic_resources.iter().all(exists)
+        let fits = task.assigned_generic_resources.iter().all(|claim| self.has_instances(claim))
             && self.shortages(&reservation).next().is_none();
         if fits {
             self.update_reserved(&reservation, &task.assigned_generic_resources, 1);
         }
         fits
+    }
+
+    /// Returns whether the node still has all instances that `claim` names.
+    fn has_instances(&self, claim: &GenericResource) -> bool {
+        let names = self.named_instances.get(&claim.kind).map_or(&[][..], Vec::as_slice);
+        claim.names.iter().all(|name| names.contains(name))
     }
 
     /// Sets the node's total resources.
@@ -78,6 +90,7 @@ impl NodeResources {
         }
         let (nano_cpus, memory_bytes) = resources.map_or((0, 0), |r| (r.nano_cpus, r.memory_bytes));
         self.total = Amounts { nano_cpus, memory_bytes, generic };
+
         let named = resources.iter().flat_map(|r| &r.generic).filter(|g| !g.names.is_empty());
         self.named_instances = named.map(|g| (g.kind.clone(), g.names.clone())).collect();
     }
@@ -88,25 +101,24 @@ impl NodeResources {
         reservation: &Reservation,
     ) -> Vec<GenericResource> {
         let requested = reservation.generic.iter().filter(|(_, count)| *count > 0);
-        let claim = |(kind, count): &(String, i64)| {
-            let (kind, count) = (kind.clone(), *count);
-            let Some(names) = self.named_instances.get(&kind) else {
-                return GenericResource { kind, count, names: Vec::new() };
-            };
-            let free = names
-                .iter()
-                .filter(|n| !self.instance_users.contains_key(&(kind.clone(), (*n).clone())));
-            let names = free.take(usize::try_from(count).unwrap_or(0)).cloned().collect();
-            GenericResource { kind, count: 0, names }
+        requested.map(|(kind, count)| self.select_instances(kind.clone(), *count)).collect()
+    }
+
+    /// Returns a claim for `count` free instances of a named resource, or for a count of any other.
+    fn select_instances(&self, kind: String, count: i64) -> GenericResource {
+        let Some(names) = self.named_instances.get(&kind) else {
+            return GenericResource { kind, count, names: Vec::new() };
         };
-        requested.map(claim).collect()
+
+        let free = names
+            .iter()
+            .filter(|name| !self.instance_users.contains_key(&(kind.clone(), (*name).clone())));
+        let names = free.take(usize::try_from(count).unwrap_or(0)).cloned().collect();
+        GenericResource { kind, count: 0, names }
     }
 
     /// Returns the reserved fraction of CPU or memory, whichever is higher, in thousandths.
     pub(crate) fn utilization_permille(&self) -> i64 {
-        let permille = |reserved: i64, total: i64| {
-            i128::from(reserved.max(0)) * 1000 / i128::from(total.max(1))
-        };
         let cpus = permille(self.reserved.nano_cpus, self.total.nano_cpus);
         let memory = permille(self.reserved.memory_bytes, self.total.memory_bytes);
         i64::try_from(cpus.max(memory)).unwrap_or(i64::MAX)
@@ -121,6 +133,7 @@ impl NodeResources {
     ) {
         self.reserved.nano_cpus += sign * reservation.nano_cpus;
         self.reserved.memory_bytes += sign * reservation.memory_bytes;
+
         for (kind, count) in &reservation.generic {
             let reserved = self.reserved.generic.entry(kind.clone()).or_default();
             *reserved += sign * count;
@@ -128,6 +141,7 @@ impl NodeResources {
                 self.reserved.generic.remove(kind);
             }
         }
+
         for claim in generic_resources {
             for name in &claim.names {
                 let key = (claim.kind.clone(), name.clone());
@@ -145,24 +159,23 @@ impl NodeResources {
         &'a self,
         reservation: &'a Reservation,
     ) -> impl Iterator<Item = Shortage<'a>> {
-        let (total, reserved) = (&self.total, &self.reserved);
-        let amount =
-            |amounts: &Amounts, kind: &str| amounts.generic.get(kind).copied().unwrap_or(0);
         let builtin = [
-            (ResourceKind::Cpus, reservation.nano_cpus, total.nano_cpus, reserved.nano_cpus),
-            (
-                ResourceKind::Memory,
-                reservation.memory_bytes,
-                total.memory_bytes,
-                reserved.memory_bytes,
-            ),
+            (ResourceKind::Cpus, reservation.nano_cpus),
+            (ResourceKind::Memory, reservation.memory_bytes),
         ];
-        let generic = reservation.generic.iter().map(move |(kind, requested)| {
-            (ResourceKind::Generic(kind), *requested, amount(total, kind), amount(reserved, kind))
-        });
-        builtin.into_iter().chain(generic).filter_map(|(kind, requested, total, reserved)| {
-            let free = total.saturating_sub(reserved);
+        let generic = reservation
+            .generic
+            .iter()
+            .map(|(kind, requested)| (ResourceKind::Generic(kind), *requested));
+
+        builtin.into_iter().chain(generic).filter_map(|(kind, requested)| {
+            let total = self.total.of(kind);
+            let free = total.saturating_sub(self.reserved.of(kind));
             (requested > 0 && requested > free).then_some(Shortage { kind, requested, free, total })
         })
     }
+}
+
+fn permille(reserved: i64, total: i64) -> i128 {
+    i128::from(reserved.max(0)) * 1000 / i128::from(total.max(1))
 }

@@ -14,6 +14,7 @@ pub fn schedule(cluster: &mut ClusterView, groups: &[TaskGroup<'_>], now_ns: i64
     let searches: Vec<NodeSearch<'_>> =
         groups.iter().map(|group| NodeSearch::new(cluster, group, now_ns)).collect();
     let mut decisions = Vec::with_capacity(groups.iter().map(|g| g.tasks.len()).sum());
+
     for search in &searches {
         for task in &search.group.tasks {
             if let Some(predecessor) = task.predecessor {
@@ -23,6 +24,7 @@ pub fn schedule(cluster: &mut ClusterView, groups: &[TaskGroup<'_>], now_ns: i64
             }
         }
     }
+
     for search in &searches {
         schedule_unassigned(cluster, search, &mut decisions);
     }
@@ -58,14 +60,20 @@ fn schedule_unassigned(
     search: &NodeSearch<'_>,
     decisions: &mut Vec<Decision>,
 ) {
-    let is_unassigned = |t: &&Candidate<'_>| t.node_id.is_none() && t.predecessor.is_none();
-    let mut unassigned = search.group.tasks.iter().filter(is_unassigned).peekable();
+    let mut unassigned = search
+        .group
+        .tasks
+        .iter()
+        .filter(|task| task.node_id.is_none() && task.predecessor.is_none())
+        .peekable();
     if unassigned.peek().is_none() {
         return;
     }
+
     let profile = search.profile();
     let ranking = cluster.rankings.take(&cluster.nodes, &search.requirements, &profile);
     let mut tree = search.spread_tree(cluster, &ranking);
+
     let mut unscheduled = Vec::new();
     for task in unassigned {
         match tree.assign(&mut Assigner { cluster, search, task_id: task.task_id }) {
@@ -77,6 +85,7 @@ fn schedule_unassigned(
         }
     }
     cluster.rankings.put_back(profile, ranking);
+
     if unscheduled.is_empty() {
         return;
     }

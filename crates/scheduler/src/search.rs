@@ -52,6 +52,7 @@ impl<'g> NodeSearch<'g> {
         {
             return None;
         }
+
         let BaseRank { binpack_score, total_tasks, node_index } =
             BaseRank::new(info, index, self.binpack);
         let service_tasks = info.active_for_service(self.group.service_id);

@@ -93,6 +93,7 @@ impl<'r> NodeQueue<'r> {
     }
 
     fn assign(&mut self, nodes: &mut impl NodeAccess) -> Option<usize> {
+        // Rank further nodes until none of the remaining ones can beat the best so far.
         while let Some(next) = self.unranked.peek() {
             if self.ranked.peek().is_some_and(|Reverse(best)| *best < Rank::lower_bound(next)) {
                 break;
@@ -100,6 +101,8 @@ impl<'r> NodeQueue<'r> {
             self.ranked.extend(nodes.rank(next.node_index).map(Reverse));
             self.unranked.next();
         }
+
+        // The node returns to the queue with its new rank, unless it is now full.
         let Reverse(best) = self.ranked.pop()?;
         self.ranked.extend(nodes.assign(best.node_index).map(Reverse));
         Some(best.node_index)
