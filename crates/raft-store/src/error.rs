@@ -1,8 +1,10 @@
 //! Error types, grouped by how the caller can recover.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use swarm_disk::InsufficientSpace;
+use tokio::sync::watch;
 
 use crate::member::Member;
 
@@ -65,10 +67,7 @@ pub enum StoreError {
         limit: usize,
     },
     /// The operation must be sent to the leader.
-    #[error("this manager is not the leader{}", leader.as_ref().map_or_else(
-        || " (no leader is known)".to_owned(),
-        |l| format!(" (the leader is {} at {})", l.node_id, l.addr),
-    ))]
+    #[error("this manager is not the leader ({})", describe_leader(leader.as_ref()))]
     NotLeader {
         /// Current leader, if known.
         leader: Option<Member>,
@@ -110,6 +109,12 @@ impl StoreError {
     }
 }
 
+fn describe_leader(leader: Option<&Member>) -> String {
+    match leader {
+        Some(leader) => format!("the leader is {} at {}", leader.node_id, leader.addr),
+        None => "no leader is known".to_owned(),
+    }
+}
 /// Error returned when a reference (ID, name or ID prefix) does not match exactly one object.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ResolveError {
@@ -133,4 +138,16 @@ pub enum ResolveError {
         /// IDs and distinguishing details of the first matches.
         matches: String,
     },
+}
+
+/// Publishes an unrecoverable failure, unless one was published before. Later failures are usually
+/// consequences of the first.
+pub(crate) fn report_fatal(fatal_error: &watch::Sender<Option<String>>, error: impl Display) {
+    fatal_error.send_if_modified(|current| {
+        if current.is_some() {
+            return false;
+        }
+        *current = Some(error.to_string());
+        true
+    });
 }

@@ -27,15 +27,17 @@ pub struct RemovalImpact {
 impl RemovalImpact {
     /// Computes the effect of removing the voters for which `is_removed` returns `true`.
     pub fn new(members: &[MemberState], is_removed: impl Fn(&MemberState) -> bool) -> Self {
-        let is_reachable = |m: &&MemberState| m.reachable || m.is_leader;
-        let voters = || members.iter().filter(|m| m.is_voter);
-        let survivors = || voters().filter(|m| !is_removed(m));
-        Self {
-            managers: voters().count(),
-            reachable: voters().filter(is_reachable).count(),
-            remaining: survivors().count(),
-            remaining_reachable: survivors().filter(is_reachable).count(),
+        let mut impact = Self { managers: 0, reachable: 0, remaining: 0, remaining_reachable: 0 };
+        for voter in members.iter().filter(|member| member.is_voter) {
+            let reachable = usize::from(voter.reachable || voter.is_leader);
+            impact.managers += 1;
+            impact.reachable += reachable;
+            if !is_removed(voter) {
+                impact.remaining += 1;
+                impact.remaining_reachable += reachable;
+            }
         }
+        impact
     }
 
     /// Returns whether the remaining managers still have a quorum.
@@ -47,19 +49,22 @@ impl RemovalImpact {
 impl Display for RemovalImpact {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         let Self { managers, reachable, remaining, remaining_reachable } = *self;
-        let noun = |count| if count == 1 { "manager" } else { "managers" };
         write!(
             f,
             "{managers} {}, {reachable} reachable, quorum {}; after removal: {remaining} {}, ",
-            noun(managers),
+            manager_noun(managers),
             quorum(managers),
-            noun(remaining),
+            manager_noun(remaining),
         )?;
         match remaining {
             0 => f.write_str("no quorum"),
             _ => write!(f, "quorum {}, reachable {remaining_reachable}", quorum(remaining)),
         }
     }
+}
+
+fn manager_noun(count: usize) -> &'static str {
+    if count == 1 { "manager" } else { "managers" }
 }
 
 /// Reachability of a set of voters.
@@ -93,7 +98,8 @@ impl<'a> QuorumStatus<'a> {
 
 impl Display for QuorumStatus<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
-        let (reachable, required) = (self.reachable, self.required());
+        let reachable = self.reachable;
+        let required = self.required();
         let total = reachable + self.unreachable.len();
         if self.has_quorum() {
             return write!(
@@ -102,6 +108,7 @@ impl Display for QuorumStatus<'_> {
                  in time"
             );
         }
+
         let unreachable = self.unreachable.join(", ");
         write!(
             f,

@@ -112,7 +112,6 @@ impl ReplicaConfig {
     }
 
     fn raft_config(&self) -> Result<Config, StoreError> {
-        let millis = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let stickiness = Timeouts::leader_stickiness(self.election_range.0);
         let config = Config {
             cluster_name: "swarm".into(),
@@ -138,6 +137,10 @@ impl ReplicaConfig {
     }
 }
 
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Timeout for sending and installing a snapshot, sized for 100 MB over a slow link.
 const SNAPSHOT_TIMEOUT_MS: u64 = 120_000;
 
@@ -152,20 +155,20 @@ struct Inner {
     admission: DiskAdmission,
     snapshot_file: SnapshotFile,
     sealer: Arc<Sealer>,
-    // Taken when the core starts.
+    /// Taken when the core starts.
     state_machine: parking_lot::Mutex<Option<StateMachine>>,
-    // Set once the replica has a Raft ID, which is on open if the ID is already persisted.
+    /// Set once the replica has a Raft ID, which is on open if the ID is already persisted.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     store: Store,
     leadership: watch::Sender<Leadership>,
-    // Ordered by Raft ID.
+    /// Ordered by Raft ID.
     group_members: watch::Sender<Vec<Member>>,
     removed_members: Arc<RemovedMembers>,
     limits: watch::Sender<LogLimits>,
     fatal_error: watch::Sender<Option<String>>,
-    // Serializes membership changes and startup.
+    /// Serializes membership changes and startup.
     membership_lock: Mutex<()>,
-    // Serializes data key rotations.
+    /// Serializes data key rotations.
     rotation_lock: Mutex<()>,
     cancel: CancellationToken,
     tasks: TaskTracker,
@@ -182,21 +185,30 @@ impl Replica {
         let fatal = watch::Sender::new(None);
         let publisher = Publisher::new();
         let precomputed = PrecomputedCell::default();
-        let sinks = (Arc::clone(&publisher), precomputed.clone());
-        let opening = open_storage(config.clone(), fatal.clone(), sinks);
+        let opening = open_storage(
+            config.clone(),
+            fatal.clone(),
+            Arc::clone(&publisher),
+            precomputed.clone(),
+        );
         let opened = opening.await.map_err(open_error)?;
+
         // The sealer now owns the keys and removes old ones after a rotation.
         config.data_keys.wipe();
+
         let runtime = RaftRuntime::start(&config.platform).map_err(fatal_error)?;
         let consensus = Arc::default();
-        let (dir, platform) = (config.dir.clone(), config.platform.clone());
         let limits = LogLimits {
             snapshot_interval: config.snapshot_interval,
             retained_entries: config.retained_entries,
         };
         let replica = Replica(ErasedArc::new(Inner {
             limits: watch::Sender::new(limits),
-            admission: DiskAdmission { dir, platform, log: opened.log.clone() },
+            admission: DiskAdmission {
+                dir: config.dir.clone(),
+                platform: config.platform.clone(),
+                log: opened.log.clone(),
+            },
             store: Store::replicated(publisher, Arc::clone(&consensus), precomputed),
             config,
             transport,
@@ -215,31 +227,34 @@ impl Replica {
             tasks: TaskTracker::new(),
             runtime,
         }));
-        if let Some(identity) = opened.identity {
-            let result = replica.resume(identity).await;
-            if let Err(error) = result {
-                replica.shutdown().await;
-                return Err(error);
-            }
+
+        if let Some(identity) = opened.identity
+            && let Err(error) = replica.resume(identity).await
+        {
+            replica.shutdown().await;
+            return Err(error);
         }
         Ok(replica)
     }
 
+    /// Starts the core with the identity that was found on disk.
     async fn resume(&self, identity: Identity) -> Result<(), StoreError> {
-        let (local_id, stored_id) = (&self.0.config.node_id, &identity.node_id);
+        let local_id = &self.0.config.node_id;
+        let stored_id = &identity.node_id;
         if local_id != stored_id {
             let dir = self.0.config.dir.display();
             let message = format!("{dir} belongs to node {stored_id}, but this is node {local_id}");
             return Err(StoreError::Fatal(message));
         }
+
         self.start_core(identity.raft_id).await?;
         let consensus = self.consensus()?;
-        let voters = |state: &RaftState<Types>| -> Vec<u64> {
-            state.membership_state.effective().voter_ids().collect()
-        };
-        let voters = consensus.raft.with_raft_state(voters).await.map_err(fatal_error)?;
+
         // A sole voter does not need to wait for the election timeout.
-        if voters == [identity.raft_id] {
+        let voters = consensus.raft.with_raft_state(|state: &RaftState<Types>| -> Vec<u64> {
+            state.membership_state.effective().voter_ids().collect()
+        });
+        if voters.await.map_err(fatal_error)? == [identity.raft_id] {
             consensus.raft.trigger().elect(false).await.map_err(fatal_error)?;
         }
         Ok(())
@@ -251,19 +266,23 @@ impl Replica {
         let Some(machine) = machine else {
             return Err(StoreError::Rejected("this manager already has a raft ID".to_owned()));
         };
-        let (transport, platform) = (Arc::clone(&inner.transport), inner.config.platform.clone());
+
+        let transport = Arc::clone(&inner.transport);
+        let platform = inner.config.platform.clone();
         let timeouts = Timeouts {
             heartbeat_interval: inner.config.heartbeat_interval,
             election_range: inner.config.election_range,
         };
         let timer = ElectionTimer::new(timeouts, platform.clone());
         let network = PeerFactory { transport, platform, timer: timer.clone() };
+
         let config = Arc::new(inner.config.raft_config()?);
         let core = Raft::new(raft_id, config, network, inner.log.clone(), machine);
         // Create the core on the Raft runtime, so that its tasks are spawned there.
         let raft =
             inner.runtime.handle().spawn(core).await.map_err(fatal_error)?.map_err(fatal_error)?;
         let was_in_group = raft.is_initialized().await.map_err(fatal_error)?;
+
         let consensus = ErasedArc::new(Consensus {
             raft,
             raft_id,
@@ -272,10 +291,11 @@ impl Replica {
             timer: timer.clone(),
             commit_timeout: inner.config.commit_timeout,
         });
+
         // Cannot fail, because only the caller that took the state machine reaches this point.
         let _ = inner.consensus.set(consensus.clone());
-        let timer_task = timer.run(consensus.raft.clone());
-        self.spawn_on_raft_runtime(timer_task);
+
+        self.spawn_on_raft_runtime(timer.run(consensus.raft.clone()));
         self.spawn_on_raft_runtime(failover::run(consensus.clone(), Arc::clone(&inner.transport)));
         self.spawn_monitor(consensus);
         Ok(())
@@ -298,6 +318,7 @@ impl Replica {
         if self.raft_id().is_none() {
             self.prepare_join(raft_id).await?;
         }
+
         let consensus = self.consensus()?;
         let Inner { config, .. } = &*self.0;
         let address = NodeAddress { node_id: config.node_id.clone(), addr: config.addr.clone() };
@@ -317,9 +338,9 @@ impl Replica {
         if raft_id == 0 {
             return Err(StoreError::Rejected("raft ID must not be 0".to_owned()));
         }
+
         let identity = Identity { raft_id, node_id: self.0.config.node_id.clone() };
-        let result = self.0.log.set_identity(&identity).await;
-        result.map_err(fatal_error)?;
+        self.0.log.set_identity(&identity).await.map_err(fatal_error)?;
         self.start_core(raft_id).await
     }
 
@@ -418,12 +439,14 @@ impl Replica {
         self.0.cancel.cancel();
         self.0.log.stop_waiting_for_space();
         self.0.snapshot_file.cancel_retries();
+
         if let Some(consensus) = self.0.consensus.get() {
             // An error means that the core panicked and has already stopped.
             if let Err(error) = consensus.raft.shutdown().boxed().await {
                 tracing::error!(%error, "failed to shut down raft core");
             }
         }
+
         self.0.log.close().await;
         self.0.tasks.close();
         self.0.tasks.wait().await;
@@ -456,7 +479,8 @@ struct OpenedStorage {
 async fn open_storage(
     config: ReplicaConfig,
     fatal: watch::Sender<Option<String>>,
-    (publisher, precomputed): (Arc<Publisher>, PrecomputedCell),
+    publisher: Arc<Publisher>,
+    precomputed: PrecomputedCell,
 ) -> std::io::Result<OpenedStorage> {
     let file = config.dir.join(config.backend.file_name());
     let platform = config.platform.clone();
@@ -467,9 +491,11 @@ async fn open_storage(
         let snapshot_file =
             SnapshotFile::new(dir, Arc::clone(&sealer)).with_platform(config.platform.clone());
         let state_machine = StateMachine::open(snapshot_file.clone(), publisher, precomputed)?;
+
         // Open the log last, because it starts a thread that keeps the file open.
         let (log, identity) =
             Log::open(config.platform.clone(), backend, Arc::clone(&sealer), fatal)?;
+
         // Purged entries are lost unless the snapshot covers them.
         if log.purged_index() > state_machine.applied_index() {
             let message =
@@ -478,13 +504,12 @@ async fn open_storage(
         }
         Ok(OpenedStorage { log, snapshot_file, sealer, state_machine, identity })
     };
-    let opened = platform.run_blocking(open).await;
+
     // Only redb can panic here, which it does on some kinds of corruption.
-    let panicked = |_| {
+    platform.run_blocking(open).await.unwrap_or_else(|_| {
         let message = format!("{} is corrupted", file.display());
-        std::io::Error::new(std::io::ErrorKind::InvalidData, message)
-    };
-    opened.map_err(panicked)?
+        Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message))
+    })
 }
 
 #[cfg(test)]

@@ -57,7 +57,9 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
             let call = WireAppendRequest::decode(body).ok()?;
             let target = call.target;
             let request = call.into_request().ok()?;
-            let (term, leader) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
+
+            let term = request.vote.leader_id.term;
+            let leader = request.vote.leader_id.voted_for;
             let description = format!(
                 "append from {leader} in term {term}: {} entries after {:?}, committed {:?}",
                 request.entries.len(),
@@ -68,14 +70,15 @@ pub fn summarize_rpc(rpc: RaftRpc, body: &[u8]) -> Option<RpcSummary> {
         }
         RaftRpc::Vote => {
             let call = WireVoteRequest::decode(body).ok()?;
-            let (target, is_pre_vote) = (call.target, call.pre_vote);
             let request = call.into_request().ok()?;
-            let (term, candidate) = (request.vote.leader_id.term, request.vote.leader_id.voted_for);
-            let kind = if is_pre_vote { "a pre-vote" } else { "a vote" };
+
+            let term = request.vote.leader_id.term;
+            let candidate = request.vote.leader_id.voted_for;
+            let kind = if call.pre_vote { "a pre-vote" } else { "a vote" };
             let last = request.last_log_id.map(|log_id| (log_id.leader_id.term, log_id.index));
             let description =
                 format!("{candidate} requests {kind} in term {term}, last log {last:?}");
-            Some(RpcSummary { target, term, leader: None, description })
+            Some(RpcSummary { target: call.target, term, leader: None, description })
         }
         RaftRpc::TransferLeader => {
             let call = WireTransferRequest::decode(body).ok()?;

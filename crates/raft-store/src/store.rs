@@ -32,8 +32,10 @@ struct Inner {
 }
 
 enum StoreMode {
-    // The lock is held until a transaction is applied, so each transaction observes all previous ones.
-    Standalone { write_lock: Mutex<()> },
+    /// The lock is held until a transaction is applied, so each transaction observes all previous ones.
+    Standalone {
+        write_lock: Mutex<()>,
+    },
     Replicated(Arc<Committer>),
 }
 
@@ -149,11 +151,13 @@ async fn transact_standalone<R, E: From<StoreError>>(
         let request_id = request_id.to_owned();
         return Err(StoreError::DuplicateRequest { request_id, version }.into());
     }
+
     let index = base.version() + 1;
     let mut batch = Batch::new(base, index, now_ns);
-    let aborted = || StoreError::Rejected("transaction was aborted".to_owned());
-    let mut transaction = batch.begin().ok_or_else(aborted)?;
+    let mut transaction =
+        batch.begin().ok_or_else(|| StoreError::Rejected("transaction was aborted".to_owned()))?;
     let result = body(&mut transaction)?;
+
     let Some(bytes) = transaction.encoded_size() else { return Ok(result) };
     check_size(bytes + request_id.len(), MAX_COMMAND_BYTES)?;
     batch.commit(transaction, bytes, request_id);

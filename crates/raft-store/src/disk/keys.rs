@@ -42,7 +42,9 @@ impl DataKeys {
     /// Serializes the keys by concatenating them, newest first.
     pub fn to_bytes(&self) -> Zeroizing<Vec<u8>> {
         let mut bytes = Zeroizing::new(Vec::with_capacity(self.0.len() * DATA_KEY_BYTES));
-        self.0.iter().for_each(|key| bytes.extend_from_slice(&**key));
+        for key in self.iter() {
+            bytes.extend_from_slice(key);
+        }
         bytes
     }
 

@@ -42,8 +42,8 @@ impl Platform {
     pub(crate) fn open_log(&self, kind: Backend, dir: &Path) -> io::Result<Arc<dyn LogBackend>> {
         match self {
             Self::Host => {
-                let dir_error = |e: io::Error| io::Error::other(format!("{}: {e}", dir.display()));
-                std::fs::create_dir_all(dir).map_err(dir_error)?;
+                std::fs::create_dir_all(dir)
+                    .map_err(|e| io::Error::other(format!("{}: {e}", dir.display())))?;
                 backend::open(kind, dir)
             }
             #[cfg(feature = "simulation")]
@@ -62,13 +62,12 @@ impl Platform {
         match self {
             Self::Host => {
                 let path = dir.join(name);
-                let mut fill = |file: &mut File| {
-                    let mut file = BufWriter::new(file);
-                    write(&mut file)?;
-                    file.flush()
-                };
                 let result = with_reserved_space(dir, || {
-                    swarm_disk::write_atomic_with(&path, 0o600, &mut fill)
+                    swarm_disk::write_atomic_with(&path, 0o600, |file: &mut File| {
+                        let mut file = BufWriter::new(file);
+                        write(&mut file)?;
+                        file.flush()
+                    })
                 });
                 result.map(drop).map_err(|e| with_path(&path, e))
             }

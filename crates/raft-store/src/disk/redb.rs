@@ -64,8 +64,10 @@ impl Manifest {
 
     fn decode_with_checksum(bytes: &[u8]) -> Option<Self> {
         let (checksum, encoded) = bytes.split_first_chunk::<CHECKSUM_LEN>()?;
-        let is_valid = crc32fast::hash(encoded) == u32::from_be_bytes(*checksum);
-        is_valid.then(|| Self::decode(encoded).ok()).flatten()
+        if crc32fast::hash(encoded) != u32::from_be_bytes(*checksum) {
+            return None;
+        }
+        Self::decode(encoded).ok()
     }
 }
 
@@ -82,6 +84,7 @@ impl Redb {
         if !path.try_exists()? {
             Self::create(dir, &path)?;
         }
+
         let full_disk = Arc::new(FullDiskPolicy::for_open());
         let file = PreallocatedFile::open(&path, Arc::clone(&full_disk))
             .map_err(|e| read_error(&path, e))?;
@@ -97,13 +100,16 @@ impl Redb {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+
         // Creating a new log is not critical, so fail if the disk is full.
-        let to_full_error = |error| io::Error::new(io::ErrorKind::StorageFull, error);
-        swarm_disk::check_space(dir, swarm_disk::Level::Full).map_err(to_full_error)?;
+        swarm_disk::check_space(dir, swarm_disk::Level::Full)
+            .map_err(|error| io::Error::new(io::ErrorKind::StorageFull, error))?;
+
         let file = PreallocatedFile::open(&temp_path, Arc::default())
             .map_err(|e| io_error(&temp_path, e))?;
         let database = builder().create_with_backend(file).map_err(|e| io_error(&temp_path, e))?;
         drop(Self::initialize(database, temp_path.clone())?);
+
         swarm_disk::rename(&temp_path, path)
     }
 
@@ -112,6 +118,7 @@ impl Redb {
     pub(crate) fn open_or_init_storage(disk: impl redb::StorageBackend) -> io::Result<Self> {
         let path = PathBuf::from(FILE_NAME);
         let database = builder().create_with_backend(disk).map_err(|e| io_error(&path, e))?;
+
         let transaction = database.begin_read().map_err(|e| io_error(&path, e))?;
         let tables = transaction.list_tables().map_err(|e| io_error(&path, e))?.count();
         drop(transaction);
@@ -127,8 +134,8 @@ impl Redb {
     }
 
     fn initialize(database: Database, path: PathBuf) -> io::Result<Self> {
-        let (manifest, full_disk) = (Mutex::default(), Arc::default());
-        let backend = Self { database, path, manifest, full_disk };
+        let backend =
+            Self { database, path, manifest: Mutex::default(), full_disk: Arc::default() };
         // An empty commit creates both tables.
         backend.commit(Vec::new())?;
         Ok(backend)
@@ -145,15 +152,14 @@ impl Redb {
         let table = transaction.open_table(MANIFEST_TABLE).map_err(|e| read_error(&path, e))?;
         let record = table.get(MANIFEST_KEY).map_err(|e| read_error(&path, e))?;
         let manifest = record.and_then(|record| Manifest::decode_with_checksum(record.value()));
-        let corrupted = |reason: &str| {
-            let message = format!("{} is corrupted: {reason}", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        };
-        let manifest = manifest.ok_or_else(|| corrupted("manifest is missing or invalid"))?;
+        let manifest =
+            manifest.ok_or_else(|| corrupted(&path, "manifest is missing or invalid"))?;
+
         let actual = manifest.clone().with_log_range(&log, |e| read_error(&path, e))?;
         if actual != manifest {
-            return Err(corrupted("log records do not match the manifest"));
+            return Err(corrupted(&path, "log records do not match the manifest"));
         }
+
         drop((log, table, transaction));
         Ok(Self { database, path, manifest: Mutex::new(manifest), full_disk: Arc::default() })
     }
@@ -175,6 +181,11 @@ fn builder() -> redb::Builder {
 
 fn io_error(path: &Path, error: impl Display) -> io::Error {
     io::Error::other(format!("{}: {error}", path.display()))
+}
+
+fn corrupted(path: &Path, reason: &str) -> io::Error {
+    let message = format!("{} is corrupted: {reason}", path.display());
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 /// Converts a read error, mapping corruption to `InvalidData` to distinguish it from transient errors.
@@ -213,17 +224,21 @@ impl LogBackend for Redb {
         let mut transaction = self.database.begin_write().map_err(|e| self.io_error(e))?;
         transaction.set_durability(Durability::Immediate).map_err(|e| self.io_error(e))?;
         let mut manifest = self.manifest().clone();
+
+        // The tables borrow the transaction, and must be closed before the commit.
         {
             let mut log = transaction.open_table(LOG_TABLE).map_err(|e| self.io_error(e))?;
             for change in writes {
                 apply_write(&mut log, &mut manifest, change).map_err(|e| self.io_error(e))?;
             }
+
             manifest = manifest.with_log_range(&log, |e| self.io_error(e))?;
             let mut table = transaction.open_table(MANIFEST_TABLE).map_err(|e| self.io_error(e))?;
             table
                 .insert(MANIFEST_KEY, &*manifest.encode_with_checksum())
                 .map_err(|e| self.io_error(e))?;
         }
+
         transaction.commit().map_err(|e| self.io_error(e))?;
         *self.manifest() = manifest;
         Ok(())
@@ -232,6 +247,7 @@ impl LogBackend for Redb {
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let transaction = self.database.begin_read().map_err(|e| self.io_error(e))?;
         let log = transaction.open_table(LOG_TABLE).map_err(|e| self.io_error(e))?;
+
         let mut records = Vec::new();
         let mut bytes = 0;
         for row in log.range(from..to).map_err(|e| self.io_error(e))? {

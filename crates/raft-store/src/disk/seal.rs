@@ -56,7 +56,7 @@ struct ActiveEpoch {
 #[derive(Default)]
 struct Keyring {
     keys: HashMap<KeyId, Zeroizing<DataKey>>,
-    // Cache of epoch keys, derived on first use.
+    /// Cache of epoch keys, derived on first use.
     epoch_keys: HashMap<(KeyId, Epoch), Arc<LessSafeKey>>,
 }
 
@@ -76,6 +76,7 @@ impl Sealer {
             ring.keys.insert(key_id, Zeroizing::new(*key));
             newest.get_or_insert((key_id, key));
         }
+
         let (key_id, key) = newest.ok_or_else(|| io::Error::other("no data key provided"))?;
         let current = ArcSwap::from_pointee(ActiveEpoch::new(key_id, key)?);
         Ok(Self { current, keyring: Mutex::new(ring) })
@@ -112,12 +113,14 @@ impl Sealer {
     pub(crate) fn seal(&self, context: &[u8], plaintext: &[u8]) -> io::Result<Vec<u8>> {
         let current = self.current.load();
         let counter = current.counter.fetch_add(1, Ordering::Relaxed);
+
         let mut record = Vec::with_capacity(HEADER_LEN + plaintext.len() + AES_256_GCM.tag_len());
         record.extend_from_slice(&[0; CHECKSUM_LEN]);
         record.extend_from_slice(&current.key_id);
         record.extend_from_slice(&current.epoch);
         record.extend_from_slice(&counter.to_be_bytes());
         record.extend_from_slice(plaintext);
+
         let tag = current
             .key
             .seal_in_place_separate_tag(
@@ -127,6 +130,7 @@ impl Sealer {
             )
             .map_err(|_| io::Error::other("failed to encrypt record"))?;
         record.extend_from_slice(tag.as_ref());
+
         let checksum = checksum(context, &record[CHECKSUM_LEN..]);
         record[..CHECKSUM_LEN].copy_from_slice(&checksum.to_be_bytes());
         Ok(record)
@@ -142,9 +146,11 @@ impl Sealer {
             remaining.split_first_chunk::<EPOCH_LEN>().ok_or(RecordError::Truncated)?;
         let (counter, body) =
             remaining.split_first_chunk::<COUNTER_LEN>().ok_or(RecordError::Truncated)?;
+
         if u32::from_be_bytes(*stored_checksum) != checksum(context, payload) {
             return Err(RecordError::Checksum);
         }
+
         let key = self.epoch_key(*key_id, *epoch).ok_or(RecordError::Decrypt)?;
         let nonce = nonce(u64::from_be_bytes(*counter));
         let mut body = body.to_vec();
@@ -156,9 +162,11 @@ impl Sealer {
 
     /// Re-encrypts a record with the current key.
     pub(crate) fn reseal(&self, context: &[u8], record: &[u8]) -> io::Result<Vec<u8>> {
-        let plaintext = self.unseal(context, record).map(Zeroizing::new);
-        let to_io_error = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        self.seal(context, &plaintext.map_err(to_io_error)?)
+        let plaintext = self
+            .unseal(context, record)
+            .map(Zeroizing::new)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        self.seal(context, &plaintext)
     }
 
     /// Returns the key for an epoch, or `None` if its data key is unknown.
@@ -167,6 +175,7 @@ impl Sealer {
         if let Some(key) = ring.epoch_keys.get(&(key_id, epoch)) {
             return Some(Arc::clone(key));
         }
+
         let key = Arc::new(derive_epoch_key(ring.keys.get(&key_id)?, &epoch).ok()?);
         ring.epoch_keys.insert((key_id, epoch), Arc::clone(&key));
         Some(key)

@@ -104,15 +104,14 @@ impl SimulatedDisk {
         files: BTreeMap<String, Vec<u8>>,
         latency: LatencyFn,
     ) -> Self {
-        let (unsynced_replacements, space) = (Vec::new(), Space::default());
         let state = DiskState {
             database_file,
             files,
-            unsynced_replacements,
+            unsynced_replacements: Vec::new(),
             latency,
             powered_off: false,
             ignores_sync: false,
-            space,
+            space: Space::default(),
         };
         Self(Arc::new(Mutex::new(state)))
     }
@@ -127,6 +126,7 @@ impl SimulatedDisk {
         let mut state = self.state();
         state.powered_off = true;
         state.database_file.power_off();
+
         let image = state.database_file.crash_image(rng);
         let mut files = state.files.clone();
         // Replacements are persisted in order, so losing one also loses all later ones.
@@ -137,8 +137,11 @@ impl SimulatedDisk {
                 None => files.remove(name),
             };
         }
-        let (ignores_sync, available) = (state.ignores_sync, state.space.available);
+
+        let ignores_sync = state.ignores_sync;
+        let available = state.space.available;
         drop(state);
+
         let recovered = Self::from_parts(VolatileFile::from_image(image), files, latency);
         recovered.set_free_space(available);
         if ignores_sync { recovered.ignoring_sync() } else { recovered }
@@ -157,6 +160,7 @@ impl SimulatedDisk {
     ) -> io::Result<()> {
         let mut content = Vec::new();
         write(&mut content)?;
+
         let mut state = self.state();
         check_power(&state)?;
         state.space.allocate(content.len())?;
@@ -182,6 +186,7 @@ impl SimulatedDisk {
     pub(crate) async fn persist(&self) -> io::Result<()> {
         let delay = (self.state().latency)();
         tokio::time::sleep(delay).await;
+
         let mut state = self.state();
         check_power(&state)?;
         if !state.ignores_sync {

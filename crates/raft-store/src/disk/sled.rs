@@ -86,6 +86,7 @@ impl LogBackend for Sled {
                 WriteOp::PutNamed { name, record } => named.insert(name, record),
             }
         }
+
         self.named.apply_batch(named).map_err(|e| self.io_error(e))?;
         self.apply(&mut log)?;
         self.sync()

@@ -24,7 +24,14 @@ use crate::tables::view::View;
 const MAGIC: &[u8; 8] = b"swsave\x001";
 const KEY_ID_LEN: usize = 8;
 const SALT_LEN: usize = 32;
-const HEADER_LEN: usize = MAGIC.len() + KEY_ID_LEN + SALT_LEN + 4;
+/// Positions of the header fields after the magic.
+const KEY_ID_START: usize = MAGIC.len();
+const SALT_START: usize = KEY_ID_START + KEY_ID_LEN;
+const CHECKSUM_START: usize = SALT_START + SALT_LEN;
+const HEADER_LEN: usize = CHECKSUM_START + 4;
+const META_FRAME: u8 = b'c';
+const DATA_FRAME: u8 = b'd';
+const END_FRAME: u8 = b'e';
 /// Maximum frame size in bytes. A frame contains one chunk, or metadata for up to a few thousand members.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 const _: () = assert!(CHUNK_BYTES < MAX_FRAME_SIZE as usize);
@@ -103,6 +110,7 @@ pub fn write_archive(
     let header = build_header(key, &salt);
     emit(&header)?;
     let mut cipher = FrameCipher::new(key, header)?;
+
     let members = meta.members.iter().map(|m| RaftMember {
         raft_id: m.raft_id,
         node_id: m.node_id.clone(),
@@ -114,12 +122,15 @@ pub fn write_archive(
         saved_at_ns: meta.saved_at_ns,
         members: members.collect(),
     };
-    emit(&cipher.seal(b'c', meta_frame.encode_to_vec())?)?;
+    emit(&cipher.seal(META_FRAME, meta_frame.encode_to_vec())?)?;
+
     for chunk in encode_chunks(&view.0) {
-        emit(&cipher.seal(b'd', chunk)?)?;
+        emit(&cipher.seal(DATA_FRAME, chunk)?)?;
     }
+
     let end = SnapshotEnd { item_count: item_count(&view.0) };
-    Ok(emit(&cipher.seal(b'e', end.encode_to_vec())?)?)
+    emit(&cipher.seal(END_FRAME, end.encode_to_vec())?)?;
+    Ok(())
 }
 
 /// Reads and verifies a complete archive.
@@ -129,27 +140,31 @@ pub fn read_archive(
 ) -> Result<(ArchiveMeta, View), ArchiveError> {
     let header = read_header(&mut input, key)?;
     let mut cipher = FrameCipher::new(key, header)?;
+
     let (kind, meta_bytes) = cipher.read(&mut input)?;
-    if kind != b'c' {
+    if kind != META_FRAME {
         return Err(MALFORMED);
     }
     let meta_frame = MetaFrame::decode(&*meta_bytes).map_err(|_| MALFORMED)?;
+
     let mut decoder = SnapshotDecoder::default();
     let end = loop {
         match cipher.read(&mut input)? {
-            (b'd', chunk) => decoder.add_chunk(&chunk).map_err(|_| MALFORMED)?,
-            (b'e', end) => break SnapshotEnd::decode(&*end).map_err(|_| MALFORMED)?,
+            (DATA_FRAME, chunk) => decoder.add_chunk(&chunk).map_err(|_| MALFORMED)?,
+            (END_FRAME, end) => break SnapshotEnd::decode(&*end).map_err(|_| MALFORMED)?,
             _ => return Err(MALFORMED),
         }
     };
     if input.read(&mut [0])? != 0 {
         return Err(ArchiveError::Corrupted("unexpected data after the end marker"));
     }
+
     let state = decoder.finish(meta_frame.index, end).map_err(|_| MALFORMED)?;
-    let members = meta_frame.members.into_iter();
-    let members =
-        members.map(|m| Member { raft_id: m.raft_id, node_id: m.node_id, addr: m.addr }).collect();
-    let (index, term, saved_at_ns) = (meta_frame.index, meta_frame.term, meta_frame.saved_at_ns);
+    let MetaFrame { index, term, saved_at_ns, members } = meta_frame;
+    let members = members
+        .into_iter()
+        .map(|m| Member { raft_id: m.raft_id, node_id: m.node_id, addr: m.addr })
+        .collect();
     Ok((ArchiveMeta { index, term, saved_at_ns, members }, View(Arc::new(state))))
 }
 
@@ -158,33 +173,35 @@ const TRUNCATED: ArchiveError = ArchiveError::Corrupted("data is truncated");
 
 fn build_header(key: &[u8; 32], salt: &[u8; SALT_LEN]) -> [u8; HEADER_LEN] {
     let mut header = [0; HEADER_LEN];
-    header[..8].copy_from_slice(MAGIC);
-    header[8..16].copy_from_slice(&key_id(key));
-    header[16..48].copy_from_slice(salt);
-    let checksum = crc32fast::hash(&header[..48]);
-    header[48..].copy_from_slice(&checksum.to_be_bytes());
+    header[..KEY_ID_START].copy_from_slice(MAGIC);
+    header[KEY_ID_START..SALT_START].copy_from_slice(&key_id(key));
+    header[SALT_START..CHECKSUM_START].copy_from_slice(salt);
+
+    let checksum = crc32fast::hash(&header[..CHECKSUM_START]);
+    header[CHECKSUM_START..].copy_from_slice(&checksum.to_be_bytes());
     header
 }
 
 fn read_header(input: &mut impl Read, key: &[u8; 32]) -> Result<[u8; HEADER_LEN], ArchiveError> {
     let mut header = [0; HEADER_LEN];
-    let mut magic = [0; 8];
-    let bytes_read = read_full(input, &mut magic)?;
-    if bytes_read < magic.len() || magic != *MAGIC {
+    let (magic, rest) = header.split_at_mut(KEY_ID_START);
+    if read_full(input, magic)? < magic.len() || magic != MAGIC {
         return Err(ArchiveError::InvalidFormat);
     }
-    header[..8].copy_from_slice(&magic);
-    if read_full(input, &mut header[8..])? < HEADER_LEN - 8 {
+    if read_full(input, rest)? < rest.len() {
         return Err(TRUNCATED);
     }
-    if header[48..] != crc32fast::hash(&header[..48]).to_be_bytes() {
+
+    // The checksum comes first, so that a damaged key ID is not reported as a wrong key.
+    if header[CHECKSUM_START..] != crc32fast::hash(&header[..CHECKSUM_START]).to_be_bytes() {
         return Err(ArchiveError::Corrupted("header checksum mismatch"));
     }
-    let expected = &header[8..16];
+    let expected = &header[KEY_ID_START..SALT_START];
     if *expected != key_id(key) {
         let expected = expected.iter().map(|byte| format!("{byte:02x}")).collect();
         return Err(ArchiveError::WrongKey { expected, actual: archive_key_id(key) });
     }
+
     Ok(header)
 }
 
@@ -211,10 +228,11 @@ struct FrameCipher {
 
 impl FrameCipher {
     fn new(key: &[u8; 32], header: [u8; HEADER_LEN]) -> io::Result<Self> {
-        let derive_error = |_| io::Error::other("failed to derive encryption key");
-        let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &header[16..48]);
+        let salt = hkdf::Salt::new(hkdf::HKDF_SHA256, &header[SALT_START..CHECKSUM_START]);
         let secret = salt.extract(key);
-        let okm = secret.expand(&[b"swarm archive frame"], &AES_256_GCM).map_err(derive_error)?;
+        let okm = secret
+            .expand(&[b"swarm archive frame"], &AES_256_GCM)
+            .map_err(|_| io::Error::other("failed to derive encryption key"))?;
         Ok(Self { key: LessSafeKey::new(UnboundKey::from(okm)), header, next_frame_number: 0 })
     }
 
@@ -233,6 +251,7 @@ impl FrameCipher {
         let (nonce, context) = self.next_nonce_and_aad(kind);
         let sealed = self.key.seal_in_place_append_tag(nonce, Aad::from(context), &mut body);
         sealed.map_err(|_| io::Error::other("failed to encrypt frame"))?;
+
         let length = u32::try_from(body.len()).map_err(io::Error::other)?;
         let mut frame = Vec::with_capacity(5 + body.len());
         frame.extend_from_slice(&length.to_be_bytes());
@@ -246,19 +265,22 @@ impl FrameCipher {
         if read_full(input, &mut frame_header)? < frame_header.len() {
             return Err(TRUNCATED);
         }
-        let [a, b, c, d, kind] = frame_header;
-        let length = u32::from_be_bytes([a, b, c, d]);
+
+        let [length @ .., kind] = frame_header;
+        let length = u32::from_be_bytes(length);
         if length > MAX_FRAME_SIZE {
             return Err(MALFORMED);
         }
+
         let mut body = vec![0; length as usize];
         if read_full(input, &mut body)? < body.len() {
             return Err(TRUNCATED);
         }
+
         let (nonce, context) = self.next_nonce_and_aad(kind);
         let plaintext = self.key.open_in_place(nonce, Aad::from(context), &mut body);
-        let corrupted = |_| ArchiveError::Corrupted("failed to decrypt frame");
-        let length = plaintext.map_err(corrupted)?.len();
+        let length =
+            plaintext.map_err(|_| ArchiveError::Corrupted("failed to decrypt frame"))?.len();
         body.truncate(length);
         Ok((kind, body))
     }

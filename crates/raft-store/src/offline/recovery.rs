@@ -3,6 +3,7 @@
 //! The tables are only modified through [`amend_view`]. All calls are blocking.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -52,35 +53,42 @@ impl OfflineReplica {
         if !path.exists() {
             return Err(StoreError::Rejected(format!("no raft log found in {}", dir.display())));
         }
-        let read = || -> std::io::Result<Self> {
-            let sealer = Arc::new(Sealer::new(data_keys)?);
-            let backend = backend::open(kind, dir)?;
-            let metadata = offline::read_metadata(&*backend, &sealer)?;
-            let mut replay = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
-            if metadata.purged_index > replay.state.version {
-                let message = format!("{}: snapshot is older than the log", dir.display());
-                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
-            }
-            let next_index = if replay.last_log_id.is_some() || metadata.purged_index > 0 {
-                replay.state.version + 1
-            } else {
-                0
-            };
-            offline::scan(&*backend, &sealer, next_index, |entry| replay.apply_entry(entry))?;
-            let identity = metadata.identity.unwrap_or_default();
-            Ok(Self {
-                node_id: identity.node_id,
-                term: metadata.term,
-                last_log_term: replay.last_log_id.map_or(0, |last| last.leader_id.term),
-                commit_index: metadata.commit_index.max(replay.snapshot_index),
-                members: replay.members(),
-                view: View(Arc::new(replay.state)),
-            })
-        };
+
         // redb panics on some kinds of corruption.
-        let corrupted = || StoreError::Fatal(format!("{} is corrupted", path.display()));
-        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
-        result.map_err(|_| corrupted())?.map_err(|e| StoreError::Fatal(e.to_string()))
+        match std::panic::catch_unwind(AssertUnwindSafe(|| Self::replay(kind, dir, data_keys))) {
+            Ok(result) => result.map_err(|error| StoreError::Fatal(error.to_string())),
+            Err(_) => Err(StoreError::Fatal(format!("{} is corrupted", path.display()))),
+        }
+    }
+
+    fn replay(kind: Backend, dir: &Path, data_keys: &DataKeys) -> std::io::Result<Self> {
+        let sealer = Arc::new(Sealer::new(data_keys)?);
+        let backend = backend::open(kind, dir)?;
+        let metadata = offline::read_metadata(&*backend, &sealer)?;
+
+        let mut replay = Replay::from_snapshot(SnapshotFile::new(dir, Arc::clone(&sealer)))?;
+        if metadata.purged_index > replay.state.version {
+            let message = format!("{}: snapshot is older than the log", dir.display());
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
+        }
+
+        // Without a snapshot, version 0 does not mean that entry 0 has been applied.
+        let next_index = if replay.last_log_id.is_some() || metadata.purged_index > 0 {
+            replay.state.version + 1
+        } else {
+            0
+        };
+        offline::scan(&*backend, &sealer, next_index, |entry| replay.apply_entry(entry))?;
+
+        let identity = metadata.identity.unwrap_or_default();
+        Ok(Self {
+            node_id: identity.node_id,
+            term: metadata.term,
+            last_log_term: replay.last_log_id.map_or(0, |last| last.leader_id.term),
+            commit_index: metadata.commit_index.max(replay.snapshot_index),
+            members: replay.members(),
+            view: View(Arc::new(replay.state)),
+        })
     }
 }
 
@@ -131,6 +139,7 @@ impl Replay {
                 }
             }
         }
+
         self.last_log_id = Some(entry.log_id);
         Ok(())
     }
@@ -147,11 +156,14 @@ pub fn amend_view<E: From<StoreError>>(
     mutate: impl FnOnce(&mut Transaction) -> Result<(), E>,
 ) -> Result<View, E> {
     let index = view.version() + 1;
-    let mut transaction = Transaction::new(view.clone(), view.clone(), (index, now_ns));
+    let mut transaction = Transaction::new(view.clone(), view.clone(), index, now_ns);
+
     mutate(&mut transaction)?;
+
     if transaction.encoded_size().is_none() {
         return Ok(view.clone());
     }
+
     let (View(mut state), _) = transaction.into_parts();
     Arc::make_mut(&mut state).version = index;
     Ok(View(state))
@@ -172,21 +184,34 @@ pub fn create_group(
         let message = format!("{} already contains a raft log", dir.display());
         return Err(StoreError::Rejected(message));
     }
-    let write = || -> std::io::Result<()> {
-        std::fs::create_dir_all(dir)?;
-        let sealer = Arc::new(Sealer::new(data_keys)?);
-        let log_id =
-            LogId::new(openraft::vote::leader_id_std::CommittedLeaderId::new(term), view.version());
-        let members = BTreeMap::from([(member.raft_id, member.into())]);
-        let membership = Membership::new(vec![BTreeSet::from([member.raft_id])], members);
-        let membership = membership.map_err(std::io::Error::other)?;
-        let last_membership = StoredMembership::new(Some(log_id), membership);
-        let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership };
-        SnapshotFile::new(dir, Arc::clone(&sealer)).write(&meta, &view.0)?;
-        // Create the log last, because a directory without a log is ignored.
-        let backend: Arc<dyn LogBackend> = backend::open(kind, dir)?;
-        let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.clone() };
-        offline::initialize(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))
-    };
-    write().map_err(|e| StoreError::Fatal(format!("{}: {e}", dir.display())))
+
+    write_group(kind, dir, data_keys, member, term, view)
+        .map_err(|error| StoreError::Fatal(format!("{}: {error}", dir.display())))
+}
+
+/// Writes the snapshot and the log of a group with one member.
+fn write_group(
+    kind: Backend,
+    dir: &Path,
+    data_keys: &DataKeys,
+    member: &Member,
+    term: u64,
+    view: &View,
+) -> std::io::Result<()> {
+    std::fs::create_dir_all(dir)?;
+    let sealer = Arc::new(Sealer::new(data_keys)?);
+
+    let log_id =
+        LogId::new(openraft::vote::leader_id_std::CommittedLeaderId::new(term), view.version());
+    let members = BTreeMap::from([(member.raft_id, member.into())]);
+    let membership = Membership::new(vec![BTreeSet::from([member.raft_id])], members)
+        .map_err(std::io::Error::other)?;
+    let last_membership = StoredMembership::new(Some(log_id), membership);
+    let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership };
+    SnapshotFile::new(dir, Arc::clone(&sealer)).write(&meta, &view.0)?;
+
+    // Create the log last, because a directory without a log is ignored.
+    let backend: Arc<dyn LogBackend> = backend::open(kind, dir)?;
+    let identity = Identity { raft_id: member.raft_id, node_id: member.node_id.clone() };
+    offline::initialize(&*backend, &sealer, &identity, &Vote::new(term, member.raft_id))
 }

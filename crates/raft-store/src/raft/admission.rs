@@ -21,30 +21,34 @@ impl DiskAdmission {
     /// Fails if the disk is nearly full.
     pub(crate) fn check_disk_not_full(&self) -> Result<(), InsufficientSpace> {
         // If the query fails, rely on the write itself to report a full disk.
-        let space = self.platform.disk_space(&self.dir);
-        space.map_or(Ok(()), |space| space.check(Level::Full, 0))
+        let Ok(space) = self.platform.disk_space(&self.dir) else { return Ok(()) };
+        space.check(Level::Full, 0)
     }
 
     /// Fails if writing a snapshot of `bytes` would block on disk space. A blocked replica does not respond, so the
     /// leader would consider it down.
     pub(crate) fn check_space_for_snapshot(&self, bytes: u64) -> Result<(), InsufficientSpace> {
         let writable = self.platform.writable_bytes(&self.dir).unwrap_or(u64::MAX);
-        match (writable < bytes, self.platform.disk_space(&self.dir)) {
-            (true, Ok(space)) => Err(InsufficientSpace { space, required_bytes: bytes }),
-            _ => Ok(()),
+        if writable < bytes
+            && let Ok(space) = self.platform.disk_space(&self.dir)
+        {
+            return Err(InsufficientSpace { space, required_bytes: bytes });
         }
+        Ok(())
     }
 
     /// Fails if new entries cannot currently be accepted.
     pub(crate) fn check_space_for_entries(&self) -> Result<(), StoreError> {
-        let disk = self.check_disk_not_full();
-        let writable = || self.platform.writable_bytes(&self.dir).unwrap_or(0);
-        if self.log.has_capacity(disk.is_err().then(writable)) {
-            Ok(())
-        } else {
-            Err(disk.map_or_else(StoreError::from, |()| {
-                StoreError::Rejected("raft log is waiting for disk space".to_owned())
-            }))
+        let disk_full = self.check_disk_not_full().err();
+        let writable_if_full =
+            disk_full.is_some().then(|| self.platform.writable_bytes(&self.dir).unwrap_or(0));
+        if self.log.has_capacity(writable_if_full) {
+            return Ok(());
+        }
+
+        match disk_full {
+            Some(error) => Err(error.into()),
+            None => Err(StoreError::Rejected("raft log is waiting for disk space".to_owned())),
         }
     }
 }

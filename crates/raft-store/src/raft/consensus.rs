@@ -1,6 +1,6 @@
 //! Wrapper around the running Raft core: proposes commands, confirms reads, and reports leadership and member reachability.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -57,6 +57,7 @@ impl Consensus {
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + self.commit_timeout;
         loop {
+            // The metrics must not stay borrowed during the wait below.
             {
                 let current = metrics.borrow_watched();
                 if !is_elected(&current) {
@@ -66,6 +67,7 @@ impl Consensus {
                     return Ok(current.current_term);
                 }
             }
+
             match tokio::time::timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned())),
@@ -105,10 +107,12 @@ impl Consensus {
     /// definitely failed.
     pub(crate) async fn propose(&self, term: u64, command: Command) -> Result<(), ProposeError> {
         self.admission.check_space_for_entries().map_err(ProposeError::Failed)?;
+
         let (responder, reply) = ProgressResponder::complete_only();
         let leader = CommittedLeaderId::new(term);
         let write = self.raft.write(command).with_leader(leader).responder(responder);
         write.await.map_err(|fatal| fatal_error(&fatal))?;
+
         let reply = reply.await.map_err(|_| stopped_error())?;
         let reply = reply.map_err(|error| self.map_write_error(&error))?;
         reply.data.0.map_err(ProposeError::Retry)
@@ -167,6 +171,7 @@ impl Consensus {
         if let (Some(id), Some(address)) = (forward.leader_id, &forward.leader_node) {
             return StoreError::NotLeader { leader: Some(address.member(id)) };
         }
+
         let metrics = self.metrics();
         if is_elected(&metrics) {
             self.no_quorum_error()
@@ -179,16 +184,21 @@ impl Consensus {
     pub(crate) fn no_quorum_error(&self) -> StoreError {
         let members = self.member_states();
         let metrics = self.metrics();
+
         // Joint consensus requires a majority of both the old and the new voters.
         let configs = metrics.membership_config.membership().get_joint_config();
-        let status_for = |voters: &BTreeSet<u64>| {
-            let voter = |m: &&MemberState| voters.contains(&m.member.raft_id);
-            QuorumStatus::new(members.iter().filter(voter))
-        };
-        let statuses: Vec<QuorumStatus<'_>> = configs.iter().map(status_for).collect();
+        let statuses: Vec<QuorumStatus<'_>> = configs
+            .iter()
+            .map(|voters| {
+                QuorumStatus::new(members.iter().filter(|m| voters.contains(&m.member.raft_id)))
+            })
+            .collect();
+
         let failing = statuses.iter().find(|status| !status.has_quorum()).or(statuses.first());
-        let reason = failing
-            .map_or_else(|| "the cluster has no managers".to_owned(), QuorumStatus::to_string);
+        let reason = match failing {
+            Some(status) => status.to_string(),
+            None => "the cluster has no managers".to_owned(),
+        };
         StoreError::NoQuorum { reason }
     }
 
@@ -196,23 +206,15 @@ impl Consensus {
     pub(crate) fn member_states(&self) -> Vec<MemberState> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
+
         // A member that is being added or removed is not reported as a voter, because it is missing from one of the
         // joint configurations.
         let configs = membership.get_joint_config();
-        let (is_leader, lease) = (is_elected(&metrics), self.timer.lease_duration());
-        let is_reachable = |id: &u64| match (&metrics.heartbeat, &metrics.replication) {
-            _ if *id == self.raft_id => true,
-            (Some(heartbeat), _) if is_leader => heartbeat
-                .get(id)
-                .copied()
-                .flatten()
-                .is_some_and(|acked_at| acked_at.elapsed() < lease),
-            _ => metrics.current_leader == Some(*id),
-        };
+        let lease = self.timer.lease_duration();
         let states = membership.nodes().map(|(id, address)| MemberState {
             member: address.member(*id),
             is_voter: configs.iter().all(|voters| voters.contains(id)),
-            reachable: is_reachable(id),
+            reachable: *id == self.raft_id || is_peer_reachable(&metrics, *id, lease),
             is_leader: metrics.current_leader == Some(*id),
         });
         states.collect()
@@ -243,12 +245,14 @@ impl Consensus {
         let lease = self.timer.lease_duration();
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
+
         let is_sole_voter = metrics.membership_config.voter_ids().eq([self.raft_id]);
         let has_quorum_ack = is_sole_voter
             || metrics
                 .last_quorum_acked
                 .as_ref()
                 .is_some_and(|acked_at| acked_at.elapsed() < lease);
+
         let is_leader = is_elected(&metrics) && is_caught_up(&metrics) && has_quorum_ack;
         let has_remote_leader = metrics.current_leader.is_some_and(|id| id != self.raft_id);
         let leader = if is_leader || has_remote_leader { current_leader(&metrics) } else { None };
@@ -259,6 +263,18 @@ impl Consensus {
 /// Returns whether this replica was elected and has not observed a later election.
 pub(crate) fn is_elected(metrics: &RaftMetrics<Types>) -> bool {
     metrics.state.is_leader() && metrics.current_leader == Some(metrics.id)
+}
+
+/// Returns whether another member has recently answered a heartbeat. A follower receives no such
+/// answers, and knows only that its leader is reachable.
+fn is_peer_reachable(metrics: &RaftMetrics<Types>, id: u64, lease: Duration) -> bool {
+    match &metrics.heartbeat {
+        Some(heartbeats) if is_elected(metrics) => {
+            let acked_at = heartbeats.get(&id).copied().flatten();
+            acked_at.is_some_and(|acked_at| acked_at.elapsed() < lease)
+        }
+        _ => metrics.current_leader == Some(id),
+    }
 }
 
 /// Returns whether an entry of the current term is applied, which implies that all earlier entries are.

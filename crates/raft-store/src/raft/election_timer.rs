@@ -66,12 +66,14 @@ impl ElectionTimer {
         loop {
             let delay = self.0.state.lock().next_tick_delay();
             self.0.platform.sleep(delay).await;
+
             let event = self.0.state.lock().tick(Instant::now(), &raft.metrics().borrow_watched());
             let result = match event {
                 Some(TimerEvent::Heartbeat) => raft.trigger().heartbeat().await,
                 Some(TimerEvent::Election) => raft.trigger().elect(true).await,
                 None => continue,
             };
+
             // Wait for the core to process the trigger, so that triggers do not pile up while it is blocked on disk I/O.
             if result.is_err() || raft.with_raft_state(|_| ()).await.is_err() {
                 return;
@@ -101,7 +103,8 @@ impl ElectionTimer {
 
     /// Returns whether the current leader, which may be this member, is considered alive. If so, other candidates are rejected.
     pub(crate) fn has_live_leader(&self) -> bool {
-        let (state, now) = (self.0.state.lock(), Instant::now());
+        let state = self.0.state.lock();
+        let now = Instant::now();
         match &state.leader {
             Some(leader) => leader.has_quorum_lease(now),
             None => state.follower.has_live_leader(now),
@@ -145,12 +148,15 @@ impl State {
             }
             return self.follower.advance(now, random_jitter).then_some(TimerEvent::Election);
         }
-        let (timeouts, election_timeout) = (self.timeouts, self.follower.election_timeout());
-        let leader =
-            self.leader.get_or_insert_with(|| LeaderTimer::new(timeouts, now, election_timeout));
+
+        let leader = self.leader.get_or_insert_with(|| {
+            LeaderTimer::new(self.timeouts, now, self.follower.election_timeout())
+        });
+
         let is_sole_voter = metrics.membership_config.voter_ids().eq([metrics.id]);
         let ack_age = metrics.last_quorum_acked.map(|acked_at| acked_at.elapsed());
         leader.tick(now, if is_sole_voter { Some(Duration::ZERO) } else { ack_age });
+
         let has_followers = metrics.membership_config.nodes().any(|(id, _)| *id != metrics.id);
         has_followers.then_some(TimerEvent::Heartbeat)
     }

@@ -38,6 +38,7 @@ pub(crate) async fn run(consensus: ErasedArc<Consensus>, transport: Arc<dyn Tran
             transport.wait_for_exit(&leader).await;
             leader
         };
+
         let is_running = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_ok(),
@@ -56,9 +57,11 @@ async fn replace_leader(consensus: &Consensus, leader: &Member) -> Result<(), Fa
         return Ok(());
     }
     tracing::info!(manager = leader.node_id, addr = leader.addr, "the leader has exited");
+
     let mut voters: BTreeSet<u64> = consensus.metrics().membership_config.voter_ids().collect();
     voters.remove(&leader.raft_id);
     let turns = voters.iter().copied().collect::<Vec<_>>().repeat(TURNS_PER_VOTER);
+
     sleep(FIRST_TURN_DELAY).await;
     for voter in turns {
         // Repeated, because a message that the leader sent before its exit renews the lease.
@@ -78,6 +81,7 @@ async fn release_lease(consensus: &Consensus, vote: Vote) -> Result<bool, Fatal<
     if consensus.raft.with_raft_state(move |state| *state.vote_ref() != vote).await? {
         return Ok(false);
     }
+
     consensus.timer.clear_leader();
     // A leadership transfer is the only way to end openraft's lease early. Its target, the former leader, is never this
     // member, so the request has no other effect and cannot be rejected.

@@ -26,21 +26,26 @@ impl Consensus {
         &self,
         heartbeat: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<Types>, StoreError> {
-        let fatal = |error: &dyn std::fmt::Display| StoreError::Fatal(error.to_string());
         let vote = heartbeat.vote;
         let mut response = pin!(self.raft.append_entries(heartbeat));
+
         // This query is queued after the heartbeat, so it completes after the heartbeat is processed.
         let accepted = self.raft.with_raft_state(move |state| *state.vote_ref() == vote);
         let accepted = tokio::select! {
             biased;
-            response = &mut response => return response.map_err(|error| fatal(&error)),
-            accepted = accepted => accepted.map_err(|error| fatal(&error))?,
+            response = &mut response => return response.map_err(fatal),
+            accepted = accepted => accepted.map_err(fatal)?,
         };
+
         // If the core rejects the heartbeat, that response is ready before the query completes.
         tokio::select! {
             biased;
-            response = &mut response => response.map_err(|error| fatal(&error)),
+            response = &mut response => response.map_err(fatal),
             () = std::future::ready(()), if accepted => Ok(AppendEntriesResponse::Success),
         }
     }
+}
+
+fn fatal(error: impl std::fmt::Display) -> StoreError {
+    StoreError::Fatal(error.to_string())
 }

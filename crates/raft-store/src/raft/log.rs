@@ -24,8 +24,9 @@ use self::writer::{Job, Writer};
 use super::wire::{EntryRecord, Identity, LogIdRecord, VoteRecord};
 use super::{Entry, LogId, Types, Vote};
 use crate::disk::database::{LogBackend, WriteOp};
-use crate::disk::platform::Platform;
+use crate::disk::platform::{Platform, with_path};
 use crate::disk::seal::{RecordError, Sealer};
+use crate::error::report_fatal;
 
 mod change;
 mod full_disk;
@@ -57,7 +58,7 @@ struct Shared {
     tail: Mutex<Tail>,
     jobs: mpsc::UnboundedSender<Job>,
     platform: Platform,
-    // Cleared on close, so that the file is released even if clones still exist.
+    /// Cleared on close, so that the file is released even if clones still exist.
     backend: Mutex<Option<Arc<dyn LogBackend>>>,
     sealer: Arc<Sealer>,
     /// Publishes the first unrecoverable storage error.
@@ -101,13 +102,11 @@ impl Tail {
     /// Evicts the oldest durable entries until the cache is within its limit.
     fn evict(&mut self) {
         while self.cached_bytes > CACHE_BYTES {
-            match self.entries.first_key_value() {
-                Some((index, _)) if *index < self.durable_end => {
-                    let index = *index;
-                    self.remove_range(..=index);
-                }
-                _ => break,
+            let Some((&oldest, _)) = self.entries.first_key_value() else { break };
+            if oldest >= self.durable_end {
+                break;
             }
+            self.remove_range(..=oldest);
         }
     }
 }
@@ -145,12 +144,16 @@ fn read_named<M: Message + Default>(
 }
 
 fn decode_entry(path: &Path, sealer: &Sealer, index: u64, record: &[u8]) -> io::Result<Entry> {
-    let to_error = |error| corruption_error(path, &format!("log entry {index}"), error);
-    let plaintext = sealer.unseal(&entry_context(index), record).map_err(to_error)?;
-    let record = EntryRecord::decode(&*plaintext).map_err(|_| to_error(RecordError::Malformed))?;
-    let entry = record.into_entry().map_err(|_| to_error(RecordError::Malformed))?;
+    unseal_entry(sealer, index, record)
+        .map_err(|error| corruption_error(path, &format!("log entry {index}"), error))
+}
+
+fn unseal_entry(sealer: &Sealer, index: u64, record: &[u8]) -> Result<Entry, RecordError> {
+    let plaintext = sealer.unseal(&entry_context(index), record)?;
+    let record = EntryRecord::decode(&*plaintext).map_err(|_| RecordError::Malformed)?;
+    let entry = record.into_entry().map_err(|_| RecordError::Malformed)?;
     if entry.log_id.index != index {
-        return Err(to_error(RecordError::Malformed));
+        return Err(RecordError::Malformed);
     }
     Ok(entry)
 }
@@ -166,6 +169,7 @@ impl Log {
     ) -> io::Result<(Self, Option<Identity>)> {
         let identity = read_named(&*backend, &sealer, IDENTITY_RECORD)?;
         let tail = restore_tail(&*backend, &sealer)?;
+
         let (jobs, queue) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
             tail: Mutex::new(tail),
@@ -176,6 +180,7 @@ impl Log {
             fatal_error,
             closing: AtomicBool::new(false),
         });
+
         backend.set_wait_when_full(true);
         Writer::start(&platform, Arc::downgrade(&shared), backend, queue)?;
         Ok((Self(shared), identity))
@@ -244,14 +249,19 @@ impl Log {
         if from >= to {
             return Ok(Vec::new());
         }
+
         let (cached_from, mut cached) = self.0.tail().cached_range(from, to, max_bytes);
         if cached_from <= from {
             return Ok(cached);
         }
+
+        // The beginning of the range has been evicted from the cache.
         let shared = Arc::clone(&self.0);
         let end = cached_from.min(to);
         let older = self.0.platform.run_blocking(move || shared.read_disk(from, end, max_bytes));
         let mut entries = older.await??;
+
+        // If the read stopped early, appending the cached entries would leave a gap.
         let bytes: usize = entries.iter().map(entry_size).sum();
         if bytes < max_bytes && entries.last().is_none_or(|e| e.log_id.index + 1 == cached_from) {
             entries.append(&mut cached);
@@ -274,6 +284,7 @@ fn restore_tail(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
         sizes: EntrySizes::starting_at(purged.map_or(0, |p| p.index + 1)),
         ..Tail::default()
     };
+
     // Ignore any entries that remain before the purge marker.
     let mut next = purged.map_or(0, |p| p.index + 1);
     loop {
@@ -281,6 +292,7 @@ fn restore_tail(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
         if records.is_empty() {
             break;
         }
+
         for (index, record) in records {
             if index != next {
                 let reason = format!("log entries before {index} are missing");
@@ -292,6 +304,7 @@ fn restore_tail(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<Tail> {
         tail.durable_end = next;
         tail.evict();
     }
+
     tail.durable_end = tail.last_log_id.map_or(0, |l| l.index + 1);
     Ok(tail)
 }
@@ -303,22 +316,25 @@ fn reseal_batch(
     sealer: &Sealer,
     from: u64,
 ) -> io::Result<(Vec<WriteOp>, Option<u64>)> {
-    let with_path =
-        |e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", backend.path().display()));
+    let path = backend.path();
     let mut writes = Vec::new();
+
     if from == 0 {
         for name in RECORD_NAMES {
             let record = backend.get_named(name)?.filter(|record| sealer.uses_old_key(record));
             if let Some(record) = record {
-                let record = sealer.reseal(name.as_bytes(), &record).map_err(with_path)?;
+                let record =
+                    sealer.reseal(name.as_bytes(), &record).map_err(|e| with_path(path, e))?;
                 writes.push(WriteOp::PutNamed { name, record });
             }
         }
     }
+
     let mut next = None;
     for (index, record) in backend.read(from, u64::MAX, SCAN_BATCH_BYTES)? {
         if sealer.uses_old_key(&record) {
-            let record = sealer.reseal(&entry_context(index), &record).map_err(with_path)?;
+            let record =
+                sealer.reseal(&entry_context(index), &record).map_err(|e| with_path(path, e))?;
             writes.push(WriteOp::Put { index, record });
         }
         next = Some(index + 1);
@@ -343,9 +359,11 @@ impl Tail {
             Some((first, _)) => *first,
             None => self.last_log_id.map_or(0, |l| l.index + 1),
         };
+
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for (_, entry) in self.entries.range(from.max(start)..to.max(from.max(start))) {
+        let from = from.max(start);
+        for (_, entry) in self.entries.range(from..to.max(from)) {
             bytes += entry_size(entry);
             entries.push(entry.clone());
             if bytes >= max_bytes {
@@ -368,18 +386,29 @@ impl Shared {
 
     fn read_disk(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         let backend = self.backend()?;
-        let read = || -> io::Result<Vec<Entry>> {
-            let decode = |(index, record): (u64, Vec<u8>)| {
-                decode_entry(backend.path(), &self.sealer, index, &record)
-            };
-            backend.read(from, to, max_bytes)?.into_iter().map(decode).collect()
-        };
-        // Retry once: a key rotation may have re-encrypted the record and removed its old key after it was read.
-        read().or_else(|_| read()).inspect_err(|error| {
-            self.fatal_error.send_if_modified(|fatal| {
-                fatal.is_none() && fatal.replace(error.to_string()).is_none()
-            });
-        })
+
+        // Retry once: a key rotation may have re-encrypted the record and removed its old key after
+        // it was read.
+        let mut result = self.read_entries(&*backend, from, to, max_bytes);
+        if result.is_err() {
+            result = self.read_entries(&*backend, from, to, max_bytes);
+        }
+
+        result.inspect_err(|error| report_fatal(&self.fatal_error, error))
+    }
+
+    fn read_entries(
+        &self,
+        backend: &dyn LogBackend,
+        from: u64,
+        to: u64,
+        max_bytes: usize,
+    ) -> io::Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for (index, record) in backend.read(from, to, max_bytes)? {
+            entries.push(decode_entry(backend.path(), &self.sealer, index, &record)?);
+        }
+        Ok(entries)
     }
 }
 
@@ -452,7 +481,9 @@ impl RaftLogStorage<Types> for Log {
         let entries: Vec<Entry> = entries.into_iter().collect();
         {
             let mut tail = self.0.tail();
-            entries.iter().for_each(|entry| tail.push(entry.clone()));
+            for entry in &entries {
+                tail.push(entry.clone());
+            }
         }
         self.send(Job::Append(entries, callback))
     }
@@ -460,6 +491,7 @@ impl RaftLogStorage<Types> for Log {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |l| l.index + 1);
         self.write_changes(vec![Change::TruncateFrom(from)]).await?;
+
         let mut tail = self.0.tail();
         tail.remove_range(from..);
         tail.sizes.truncate(from);
@@ -473,14 +505,17 @@ impl RaftLogStorage<Types> for Log {
     async fn purge(&mut self, last_purged: LogId) -> io::Result<()> {
         let plaintext = LogIdRecord::from(&last_purged).encode_to_vec();
         let marker = Change::PutNamed { name: PURGED_RECORD, plaintext };
+
         // Do not wait for the write, because the core cannot send or respond during this call. Later writes are ordered
         // after the purge, and a purge lost in a crash is repeated.
         let (done, _) = oneshot::channel();
         self.send(Job::Change(vec![Change::PurgeTo(last_purged.index), marker], done))?;
+
         let mut tail = self.0.tail();
         tail.remove_range(..=last_purged.index);
         tail.sizes.purge(last_purged.index);
         tail.purged = Some(last_purged);
+
         // After installing a snapshot from the leader, the purge may extend past the end of the log.
         if tail.last_log_id.is_none_or(|last| last.index <= last_purged.index) {
             tail.last_log_id = Some(last_purged);

@@ -8,7 +8,6 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Types;
 use super::consensus::{Consensus, STOPPED_MESSAGE, is_elected};
 use crate::error::StoreError;
 use crate::member::{Member, MemberState};
@@ -23,6 +22,7 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
     if !members.iter().any(|m| m.is_voter && is_target(m)) {
         return Ok(());
     }
+
     let removal = RemovalImpact::new(members, is_target);
     let name = &target.node_id;
     if removal.remaining == 0 {
@@ -33,6 +33,7 @@ pub(crate) fn check_removal(members: &[MemberState], target: &Member) -> Result<
     if removal.keeps_quorum() {
         return Ok(());
     }
+
     let unreachable: Vec<&str> = members
         .iter()
         .filter(|m| m.is_voter && !is_target(m) && !m.reachable)
@@ -52,6 +53,7 @@ impl Consensus {
     pub(crate) async fn add_member(&self, member: &Member) -> Result<(), StoreError> {
         self.leader_term().await?;
         let members = self.member_states();
+
         let existing = members.iter().find(|m| m.member.raft_id == member.raft_id);
         if let Some(existing) = existing
             && existing.member != *member
@@ -62,23 +64,27 @@ impl Consensus {
         if existing.is_some_and(|existing| existing.is_voter) {
             return Ok(());
         }
-        let is_stale = |m: &&MemberState| {
-            m.member.node_id == member.node_id && m.member.raft_id != member.raft_id
-        };
+
         // Collect first, because holding the iterator across an await would make the future `!Send`.
-        let stale: Vec<&MemberState> = members.iter().filter(is_stale).collect();
+        let stale: Vec<&MemberState> = members
+            .iter()
+            .filter(|m| m.member.node_id == member.node_id && m.member.raft_id != member.raft_id)
+            .collect();
         for stale in stale {
             self.remove_from_group(stale).await?;
         }
+
         if existing.is_none() {
             let nodes = BTreeMap::from([(member.raft_id, member.into())]);
             self.change_membership(ChangeMembers::AddNodes(nodes), true).await?;
         }
+
         if let Err(error) = self.wait_for_catch_up(member).await {
             let ids = BTreeSet::from([member.raft_id]);
             self.change_membership(ChangeMembers::RemoveNodes(ids), false).await?;
             return Err(error);
         }
+
         self.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([member.raft_id])), true)
             .await
     }
@@ -87,6 +93,7 @@ impl Consensus {
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let target_index = self.metrics().last_log_index.unwrap_or(0);
+
         loop {
             if self.match_indexes().get(&member.raft_id).is_some_and(|index| *index >= target_index)
             {
@@ -95,6 +102,7 @@ impl Consensus {
             if !is_elected(&metrics.borrow_watched()) {
                 return Err(self.not_leader_error(&openraft::errors::ForwardToLeader::empty()));
             }
+
             match timeout_at(deadline, metrics.changed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(StoreError::Fatal(STOPPED_MESSAGE.to_owned())),
@@ -122,6 +130,7 @@ impl Consensus {
         if targets.is_empty() {
             return Err(StoreError::NotFound { kind: "manager", id: node_id.to_owned() });
         }
+
         for target in targets {
             self.remove_from_group(target).await?;
         }
@@ -156,6 +165,7 @@ impl Consensus {
             let leader = Some(self.transfer_leadership(|_| true).await?);
             return Err(StoreError::NotLeader { leader });
         }
+
         let ids = BTreeSet::from([target.member.raft_id]);
         if target.is_voter {
             self.change_membership(ChangeMembers::RemoveVoters(ids), false).await
@@ -170,6 +180,7 @@ impl Consensus {
         is_eligible: impl Fn(&Member) -> bool + Send,
     ) -> Result<Member, StoreError> {
         self.leader_term().await?;
+
         let match_indexes = self.match_indexes();
         let successors = self
             .member_states()
@@ -181,9 +192,14 @@ impl Consensus {
             let message = "no other reachable manager is eligible for leadership";
             return Err(StoreError::Rejected(message.to_owned()));
         };
+
         let id = successor.member.raft_id;
-        let fatal = |e: openraft::errors::Fatal<Types>| StoreError::Fatal(e.to_string());
-        self.raft.trigger().transfer_leader(id).await.map_err(fatal)?;
+        self.raft
+            .trigger()
+            .transfer_leader(id)
+            .await
+            .map_err(|fatal| StoreError::Fatal(fatal.to_string()))?;
+
         let mut metrics = self.raft.metrics();
         let deadline = Instant::now() + self.commit_timeout;
         loop {

@@ -40,8 +40,12 @@ impl RaftNetworkFactory<Types> for PeerFactory {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, address: &NodeAddress) -> Peer {
-        let (transport, platform) = (Arc::clone(&self.transport), self.platform.clone());
-        Peer { transport, platform, target: address.member(target), timer: None }
+        Peer {
+            transport: Arc::clone(&self.transport),
+            platform: self.platform.clone(),
+            target: address.member(target),
+            timer: None,
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, address: &NodeAddress) -> Peer {
@@ -112,12 +116,14 @@ impl RaftNetworkV2<Types> for Peer {
         } else {
             option.hard_ttl().max(ENTRIES_TIMEOUT)
         };
+
         let mut call = WireAppendRequest::new(self.target.raft_id, &request);
         if let Some(timer) = &self.timer {
             let timeout = timer.timeout_to_request().ok_or_else(paused_error)?;
             let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
             call.heartbeat = Some(Heartbeat { election_timeout_ms: timeout_ms });
         }
+
         let response: WireAppendResponse =
             self.call(RaftRpc::Append, call.encode_to_vec(), rpc_timeout).await?;
         response.into_response().map_err(decode_error)
@@ -152,8 +158,10 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let target = self.target.raft_id;
         let Snapshot { meta, snapshot } = snapshot;
-        let send = move |sink: ChunkSink<'_>| send_frames(sink, target, &vote, &meta, &snapshot);
-        let stream = self.platform.stream_chunks(send);
+        let stream = self.platform.stream_chunks(move |sink: ChunkSink<'_>| {
+            send_frames(sink, target, &vote, &meta, &snapshot)
+        });
+
         let rpc_timeout = option.hard_ttl();
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -162,6 +170,7 @@ impl RaftNetworkV2<Types> for Peer {
                 self.transport.install_snapshot(&self.target, stream),
             ) => response.map_err(|_| self.timeout_error(rpc_timeout))?.map_err(transport_error)?,
         };
+
         let response: WireSnapshotResponse =
             wire::decode(&response, "response").map_err(decode_error)?;
         Ok(SnapshotResponse::new(wire::required_vote(response.vote).map_err(decode_error)?))
@@ -196,6 +205,7 @@ fn send_frames(
         let checksum = crc32fast::hash(&data);
         SnapshotFrame { data, checksum, ..SnapshotFrame::default() }
     });
+
     for frame in std::iter::once(first).chain(data).chain(std::iter::once(last)) {
         if !sink(frame.encode_to_vec()) {
             return;

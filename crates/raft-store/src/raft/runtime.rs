@@ -40,7 +40,10 @@ impl RaftRuntime {
 
     /// Returns the handle for spawning Raft tasks.
     pub(crate) fn handle(&self) -> Handle {
-        self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+        match &self.0 {
+            Some(runtime) => runtime.handle().clone(),
+            None => Handle::current(),
+        }
     }
 }
 

@@ -32,6 +32,9 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 
 const MAGIC: &[u8; 8] = b"swsnap\x001";
 const FILE_NAME: &str = "snapshot";
+const HEADER_FRAME: u8 = b'c';
+const DATA_FRAME: u8 = b'd';
+const END_FRAME: u8 = b'e';
 /// Maximum frame size in bytes: a chunk or the header, plus overhead.
 const MAX_FRAME_SIZE: u32 = 4 << 20;
 
@@ -84,6 +87,7 @@ pub(crate) fn encode_chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
     let mut objects = KINDS.into_iter().flat_map(|kind| state.table(kind).iter());
     let mut requests = state.requests();
     let mut pending = Vec::new();
+
     std::iter::from_fn(move || {
         while pending.len() < CHUNK_BYTES {
             if let Some(object) = objects.next() {
@@ -94,6 +98,7 @@ pub(crate) fn encode_chunks(state: &State) -> impl Iterator<Item = Vec<u8>> {
                 break;
             }
         }
+
         if pending.is_empty() {
             return None;
         }
@@ -113,6 +118,7 @@ pub(crate) struct SnapshotDecoder {
 impl SnapshotDecoder {
     pub(crate) fn add_chunk(&mut self, chunk: &[u8]) -> Result<(), WireError> {
         self.pending.extend_from_slice(chunk);
+
         let mut remaining = &self.pending[..];
         loop {
             let mut body = remaining;
@@ -124,6 +130,7 @@ impl SnapshotDecoder {
             self.item_count += 1;
             remaining = &body[length..];
         }
+
         self.pending = remaining.to_vec();
         Ok(())
     }
@@ -156,9 +163,10 @@ pub(crate) struct SnapshotFile {
     dir: PathBuf,
     sealer: Arc<Sealer>,
     platform: Platform,
-    // Serializes replacements, which share one temporary file. Holds the last log ID of the latest snapshot.
+    /// Serializes replacements, which share one temporary file. Holds the last log ID of the latest
+    /// snapshot.
     write_lock: Arc<Mutex<Option<LogId>>>,
-    // Cancels retries on shutdown.
+    /// Cancels retries on shutdown.
     closing: CancellationToken,
 }
 
@@ -192,19 +200,21 @@ impl SnapshotFile {
     ) -> io::Result<()> {
         let mut attempts = 0;
         loop {
-            let (file, work) = (self.clone(), work.clone());
-            match self.platform.run_blocking(move || work(&file)).await? {
-                Err(error) if is_transient(&error) && !self.closing.is_cancelled() => {
-                    attempts += 1;
-                    // Repeat the warning at exponentially increasing intervals.
-                    if u32::is_power_of_two(attempts) {
-                        tracing::warn!(%error, attempts, "failed to write snapshot; retrying");
-                    }
-                    let delay = if is_full(&error) { RETRY_DELAY } else { BACKOFF.delay(attempts) };
-                    let _ = timeout(delay, self.closing.cancelled()).await;
-                }
+            let file = self.clone();
+            let attempt = work.clone();
+            let error = match self.platform.run_blocking(move || attempt(&file)).await? {
+                Err(error) if is_transient(&error) && !self.closing.is_cancelled() => error,
                 result => return result,
+            };
+
+            // Repeat the warning at exponentially increasing intervals.
+            attempts += 1;
+            if u32::is_power_of_two(attempts) {
+                tracing::warn!(%error, attempts, "failed to write snapshot; retrying");
             }
+
+            let delay = if is_full(&error) { RETRY_DELAY } else { BACKOFF.delay(attempts) };
+            let _ = timeout(delay, self.closing.cancelled()).await;
         }
     }
 
@@ -216,13 +226,15 @@ impl SnapshotFile {
     /// Durably replaces the snapshot, unless a newer one has already been written. Blocking.
     pub(crate) fn write(&self, meta: &SnapshotMeta, state: &State) -> io::Result<()> {
         let mut last_written = self.write_lock.lock();
+
         // A write that waited for disk space may be older than a snapshot that was received from the leader in the
         // meantime. Writing it would lose data, because the log entries between the two snapshots have been purged.
         if meta.last_log_id < *last_written {
             return Ok(());
         }
-        let write = |file: &mut dyn Write| self.write_to(file, meta, state);
-        self.platform.replace_file(&self.dir, FILE_NAME, write)?;
+
+        self.platform
+            .replace_file(&self.dir, FILE_NAME, |file| self.write_to(file, meta, state))?;
         *last_written = meta.last_log_id;
         Ok(())
     }
@@ -232,25 +244,24 @@ impl SnapshotFile {
         let _guard = self.write_lock.lock();
         let path = self.dir.join(FILE_NAME);
         let Some(mut old) = self.platform.open_file(&path)? else { return Ok(()) };
-        let is_outdated = |record: &[u8]| self.sealer.uses_old_key(record);
-        if !FrameReader::open(&mut old)
-            .and_then(|f| f.any(is_outdated))
-            .map_err(|e| with_path(&path, e))?
-        {
+
+        let frames = FrameReader::open(&mut old).map_err(|e| with_path(&path, e))?;
+        let is_outdated = frames.any(|record| self.sealer.uses_old_key(record));
+        if !is_outdated.map_err(|e| with_path(&path, e))? {
             return Ok(());
         }
+
+        // The file is opened again for each attempt, because a full disk causes a second one.
         self.platform.replace_file(&self.dir, FILE_NAME, |file| {
-            let not_found = || io::Error::from(io::ErrorKind::NotFound);
-            let mut old = self.platform.open_file(&path)?.ok_or_else(not_found)?;
+            let mut old = self.platform.open_file(&path)?.ok_or(io::ErrorKind::NotFound)?;
             let mut frames = FrameReader::open(&mut old)?;
+
             file.write_all(MAGIC)?;
             file.write_all(&frames.file_id)?;
             loop {
-                let (number, id) = (frames.next_frame_number, frames.file_id);
-                let (kind, record) = frames.next()?;
-                let record = self.sealer.reseal(&frame_context(&id, number, kind), &record)?;
-                write_frame(file, kind, &record)?;
-                if kind == b'e' {
+                let Frame { kind, context, record } = frames.next()?;
+                write_frame(file, kind, &self.sealer.reseal(&context, &record)?)?;
+                if kind == END_FRAME {
                     return Ok(());
                 }
             }
@@ -262,17 +273,19 @@ impl SnapshotFile {
         rand::fill(&mut id).map_err(|_| io::Error::other("failed to generate random bytes"))?;
         file.write_all(MAGIC)?;
         file.write_all(&id)?;
+
         let mut number = 0;
         let mut write_next_frame = |kind: u8, plaintext: &[u8]| {
             let record = self.sealer.seal(&frame_context(&id, number, kind), plaintext)?;
             number += 1;
             write_frame(&mut *file, kind, &record)
         };
-        write_next_frame(b'c', &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
+
+        write_next_frame(HEADER_FRAME, &SnapshotHeader::new(meta, state.version).encode_to_vec())?;
         for chunk in encode_chunks(state) {
-            write_next_frame(b'd', &chunk)?;
+            write_next_frame(DATA_FRAME, &chunk)?;
         }
-        write_next_frame(b'e', &SnapshotEnd { item_count: item_count(state) }.encode_to_vec())
+        write_next_frame(END_FRAME, &SnapshotEnd { item_count: item_count(state) }.encode_to_vec())
     }
 
     /// Reads and verifies the snapshot, or returns `None` if it does not exist. Blocking.
@@ -286,42 +299,34 @@ impl SnapshotFile {
 
     fn read_from(&self, mut file: impl Read) -> io::Result<(SnapshotMeta, State)> {
         let mut frames = FrameReader::open(&mut file)?;
-        let mut read_next_frame = || {
-            let (number, id) = (frames.next_frame_number, frames.file_id);
-            let (kind, record) = frames.next()?;
-            let plaintext = self
-                .sealer
-                .unseal(&frame_context(&id, number, kind), &record)
-                .map_err(corruption_error)?;
-            Ok::<_, io::Error>((kind, plaintext))
+
+        let (HEADER_FRAME, header) = frames.next_unsealed(&self.sealer)? else {
+            return Err(malformed());
         };
-        let (first_kind, header) = read_next_frame()?;
-        if first_kind != b'c' {
-            return Err(corruption_error(RecordError::Malformed));
-        }
-        let header = SnapshotHeader::decode(&*header)
-            .map_err(|_| corruption_error(RecordError::Malformed))?;
+        let header = SnapshotHeader::decode(&*header).map_err(|_| malformed())?;
         let version = header.version;
-        let meta = header.into_meta().map_err(|_| corruption_error(RecordError::Malformed))?;
+        let meta = header.into_meta().map_err(|_| malformed())?;
+
         let mut decoder = SnapshotDecoder::default();
-        loop {
-            match read_next_frame()? {
-                (b'd', chunk) => decoder
-                    .add_chunk(&chunk)
-                    .map_err(|_| corruption_error(RecordError::Malformed))?,
-                (b'e', end) => {
-                    let end = SnapshotEnd::decode(&*end)
-                        .map_err(|_| corruption_error(RecordError::Malformed))?;
-                    let state = decoder.finish(version, end);
-                    return Ok((
-                        meta,
-                        state.map_err(|_| corruption_error(RecordError::Malformed))?,
-                    ));
-                }
-                _ => return Err(corruption_error(RecordError::Malformed)),
+        let end = loop {
+            match frames.next_unsealed(&self.sealer)? {
+                (DATA_FRAME, chunk) => decoder.add_chunk(&chunk).map_err(|_| malformed())?,
+                (END_FRAME, end) => break SnapshotEnd::decode(&*end).map_err(|_| malformed())?,
+                _ => return Err(malformed()),
             }
-        }
+        };
+
+        let state = decoder.finish(version, end).map_err(|_| malformed())?;
+        Ok((meta, state))
     }
+}
+
+/// An encrypted frame of a snapshot file.
+struct Frame {
+    kind: u8,
+    /// Binds the record to its file, position and kind.
+    context: [u8; 25],
+    record: Vec<u8>,
 }
 
 /// Reader for the encrypted frames of a snapshot file.
@@ -338,23 +343,34 @@ impl<'a, R: Read> FrameReader<'a, R> {
         file.read_exact(&mut magic).map_err(map_eof)?;
         file.read_exact(&mut file_id).map_err(map_eof)?;
         if magic != *MAGIC {
-            return Err(corruption_error(RecordError::Malformed));
+            return Err(malformed());
         }
         Ok(Self { file, file_id, next_frame_number: 0 })
     }
 
-    fn next(&mut self) -> io::Result<(u8, Vec<u8>)> {
+    fn next(&mut self) -> io::Result<Frame> {
+        let (kind, record) = read_frame(self.file)?;
+        let context = frame_context(&self.file_id, self.next_frame_number, kind);
         self.next_frame_number += 1;
-        read_frame(self.file)
+        Ok(Frame { kind, context, record })
+    }
+
+    /// Returns the kind and the plaintext of the next frame.
+    fn next_unsealed(&mut self, sealer: &Sealer) -> io::Result<(u8, Vec<u8>)> {
+        let Frame { kind, context, record } = self.next()?;
+        let plaintext = sealer.unseal(&context, &record).map_err(corruption_error)?;
+        Ok((kind, plaintext))
     }
 
     /// Returns whether any remaining record matches `predicate`.
     fn any(mut self, predicate: impl Fn(&[u8]) -> bool) -> io::Result<bool> {
         loop {
-            match self.next()? {
-                (_, record) if predicate(&record) => return Ok(true),
-                (b'e', _) => return Ok(false),
-                _ => {}
+            let frame = self.next()?;
+            if predicate(&frame.record) {
+                return Ok(true);
+            }
+            if frame.kind == END_FRAME {
+                return Ok(false);
             }
         }
     }
@@ -370,11 +386,12 @@ fn write_frame(file: &mut (impl Write + ?Sized), kind: u8, record: &[u8]) -> io:
 fn read_frame(file: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut prefix = [0; 5];
     file.read_exact(&mut prefix).map_err(map_eof)?;
-    let [a, b, c, d, kind] = prefix;
-    let length = u32::from_be_bytes([a, b, c, d]);
+    let [length @ .., kind] = prefix;
+    let length = u32::from_be_bytes(length);
     if length > MAX_FRAME_SIZE {
-        return Err(corruption_error(RecordError::Malformed));
+        return Err(malformed());
     }
+
     let mut record = vec![0; length as usize];
     file.read_exact(&mut record).map_err(map_eof)?;
     Ok((kind, record))
@@ -394,6 +411,10 @@ fn is_transient(error: &io::Error) -> bool {
 
 fn corruption_error(error: RecordError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("snapshot is corrupted: {error}"))
+}
+
+fn malformed() -> io::Error {
+    corruption_error(RecordError::Malformed)
 }
 
 fn map_eof(error: io::Error) -> io::Error {

@@ -81,7 +81,8 @@ impl StateMachine {
     }
 
     fn apply_command(&mut self, log_id: LogId, command: &Command) -> io::Result<Reply> {
-        let (index, position) = (log_id.index, (log_id.leader_id.term, log_id.index));
+        let index = log_id.index;
+        let position = (log_id.leader_id.term, index);
         let applied = match self.precomputed.take(position, &command.0, &self.state) {
             Some(applied) => Ok(applied),
             None => {
@@ -94,6 +95,7 @@ impl StateMachine {
                 apply(&self.state, command, index)
             }
         };
+
         match applied {
             Ok(applied) => {
                 self.state = applied.state;
@@ -145,10 +147,12 @@ impl RaftStateMachine<Types> for StateMachine {
                     Reply(Ok(()))
                 }
             };
+
             self.last_applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(reply);
             }
+
             // A replica that catches up applies thousands of entries in one call.
             tokio::task::coop::consume_budget().await;
         }
@@ -174,6 +178,7 @@ impl RaftStateMachine<Types> for StateMachine {
         if self.latest_snapshot.lock().as_ref().map(|(m, _)| m) != Some(meta) {
             write_snapshot(&self.file, meta, &snapshot).await?;
         }
+
         // Frees the previous tables.
         run_long_computation(|| self.restore(meta.clone(), snapshot));
         Ok(())
@@ -198,7 +203,10 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         write_snapshot(&self.file, &self.meta, &self.snapshot).await?;
-        let (meta, snapshot) = (self.meta.clone(), self.snapshot.clone());
+
+        let meta = self.meta.clone();
+        let snapshot = self.snapshot.clone();
+
         // Frees the objects that only the previous snapshot contains.
         run_long_computation(|| {
             let mut latest = self.latest.lock();
@@ -216,6 +224,7 @@ async fn write_snapshot(
     meta: &SnapshotMeta,
     snapshot: &StateSnapshot,
 ) -> io::Result<()> {
-    let (meta, state) = (meta.clone(), Arc::clone(&snapshot.0));
+    let meta = meta.clone();
+    let state = Arc::clone(&snapshot.0);
     file.write_with_retry(move |file| file.write(&meta, &state)).await
 }

@@ -333,6 +333,7 @@ impl SnapshotHeader {
         } else {
             group.into_membership()?
         };
+
         let last_membership =
             StoredMembership::new(self.membership_log_id.map(Into::into), membership);
         Ok(SnapshotMeta { last_log_id: self.last_log_id.map(Into::into), last_membership })

@@ -41,14 +41,18 @@ impl Compactor {
         } else {
             self.snapshot_threshold_bytes
         };
+
         // Fast path that avoids a filesystem access.
         if self.log.bytes_after(None) <= threshold {
             return;
         }
+
+        // A snapshot rewrites all tables, so it is not worthwhile until the log is as large.
         let max_bytes =
             if is_full { threshold } else { threshold.max(self.snapshot_file.size_bytes()) };
         let snapshot_index = consensus.metrics().snapshot.map(|log_id| log_id.index);
         let trigger = consensus.raft.trigger();
+
         // An error means that the core has stopped, which `spawn_monitor` handles.
         if self.log.bytes_after(snapshot_index) > max_bytes {
             let _ = trigger.snapshot().await;
@@ -58,12 +62,14 @@ impl Compactor {
             let _ = trigger.purge_log(purge_index.min(snapshot)).await;
         }
     }
+
     async fn compact_by_count(&self, consensus: &Consensus) {
         let LogLimits { snapshot_interval, retained_entries } = *self.limits.borrow();
         let metrics = consensus.metrics();
         let snapshot_index = metrics.snapshot.map_or(0, |log_id| log_id.index);
         let applied = metrics.last_applied.map_or(0, |log_id| log_id.index);
         let purge_index = snapshot_index.saturating_sub(retained_entries);
+
         // An error means that the core has stopped, which `spawn_monitor` handles.
         if applied.saturating_sub(snapshot_index) >= snapshot_interval {
             let _ = consensus.raft.trigger().snapshot().await;

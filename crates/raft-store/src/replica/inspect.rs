@@ -73,11 +73,13 @@ impl Replica {
 
     /// Returns the cached log entries starting at `index`.
     pub fn entries_from(&self, index: u64) -> Vec<EntrySummary> {
-        let entry = |(log_id, digest): (LogId, u64)| EntrySummary {
-            term: log_id.leader_id.term,
-            index: log_id.index,
-            digest,
-        };
-        self.0.log.entries_from(index).into_iter().map(entry).collect()
+        let entries = self.0.log.entries_from(index).into_iter();
+        entries
+            .map(|(log_id, digest)| EntrySummary {
+                term: log_id.leader_id.term,
+                index: log_id.index,
+                digest,
+            })
+            .collect()
     }
 }

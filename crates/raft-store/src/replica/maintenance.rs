@@ -25,13 +25,15 @@ impl Replica {
         consensus: ErasedArc<Consensus>,
         log_changed: Arc<Notify>,
     ) {
-        let (replica, mut limits) = (self.clone(), self.0.limits.subscribe());
+        let replica = self.clone();
+        let mut limits = self.0.limits.subscribe();
         let compactor = Compactor {
             log: self.0.log.clone(),
             snapshot_file: self.0.snapshot_file.clone(),
             snapshot_threshold_bytes: self.0.config.snapshot_threshold_bytes,
             limits: limits.clone(),
         };
+
         self.0.tasks.spawn(self.0.cancel.clone().run_until_cancelled_owned(async move {
             let mut unreachable = UnreachableMembers::new();
             loop {
@@ -40,6 +42,7 @@ impl Replica {
                     Ok(()) = limits.changed() => {}
                     () = sleep(IDLE_INTERVAL) => {}
                 }
+
                 compactor.compact(&consensus, replica.check_disk_space().is_err()).await;
                 replica.resume_joint_consensus(&consensus);
                 log_reachability(&mut unreachable, &consensus);
@@ -52,7 +55,9 @@ impl Replica {
         if !consensus.is_joint_leader() {
             return;
         }
-        let (replica, consensus) = (self.clone(), consensus.clone());
+
+        let replica = self.clone();
+        let consensus = consensus.clone();
         let cancel = self.0.cancel.clone();
         self.0.tasks.spawn(cancel.run_until_cancelled_owned(async move {
             // If the lock is held, another task is already completing the change.
@@ -64,8 +69,13 @@ impl Replica {
     }
 }
 
-/// Unreachable members by node ID, with the start of the outage and whether it was logged.
-type UnreachableMembers = BTreeMap<String, (Instant, bool)>;
+/// Outages by node ID.
+type UnreachableMembers = BTreeMap<String, Outage>;
+
+struct Outage {
+    since: Instant,
+    is_logged: bool,
+}
 
 /// Logs once on the leader when a member becomes unreachable and when it recovers. The warning is delayed by one lease,
 /// because a new leader may not have contacted the member yet.
@@ -73,11 +83,13 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
     if !consensus.leadership().is_leader {
         return unreachable.clear();
     }
+
     let members = consensus.member_states();
     unreachable.retain(|node_id, _| members.iter().any(|m| m.member.node_id == *node_id));
+
     for MemberState { member, reachable, .. } in members {
         if reachable {
-            if let Some((_, true)) = unreachable.remove(&member.node_id) {
+            if unreachable.remove(&member.node_id).is_some_and(|outage| outage.is_logged) {
                 tracing::info!(
                     manager = member.node_id,
                     addr = member.addr,
@@ -86,10 +98,12 @@ fn log_reachability(unreachable: &mut UnreachableMembers, consensus: &Consensus)
             }
             continue;
         }
-        let (since, logged) =
-            unreachable.entry(member.node_id.clone()).or_insert_with(|| (Instant::now(), false));
-        if !*logged && since.elapsed() >= consensus.timer.lease_duration() {
-            *logged = true;
+
+        let outage = unreachable
+            .entry(member.node_id.clone())
+            .or_insert_with(|| Outage { since: Instant::now(), is_logged: false });
+        if !outage.is_logged && outage.since.elapsed() >= consensus.timer.lease_duration() {
+            outage.is_logged = true;
             tracing::warn!(manager = member.node_id, addr = member.addr, "manager is unreachable");
         }
     }

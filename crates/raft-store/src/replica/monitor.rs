@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::Replica;
 use super::removed_members::RemovedMembers;
 use crate::erased_arc::ErasedArc;
+use crate::error::report_fatal;
 use crate::member::{Leadership, Member};
 use crate::raft::consensus::{Consensus, STOPPED_MESSAGE};
 
@@ -35,6 +36,7 @@ impl Replica {
     pub(super) fn spawn_monitor(&self, consensus: ErasedArc<Consensus>) {
         let log_changed = Arc::new(Notify::new());
         self.spawn_maintenance(consensus.clone(), Arc::clone(&log_changed));
+
         let monitor = Monitor {
             consensus,
             leadership: self.0.leadership.clone(),
@@ -59,7 +61,9 @@ impl Replica {
 impl Monitor {
     async fn run(self) {
         let mut metrics = self.consensus.raft.metrics();
-        let (mut last_log, mut is_core_running) = (None, true);
+        let mut last_log = None;
+        let mut is_core_running = true;
+
         let message = loop {
             // The group is published first, so that it contains the published leader.
             self.publish_group();
@@ -70,30 +74,33 @@ impl Monitor {
                 *previous = current;
                 changed
             });
+
             let (state, log) = {
                 let current = metrics.borrow_watched();
                 let log = (current.last_log_index, current.last_applied, current.snapshot);
                 (current.running_state.clone(), Some(log))
             };
-            if std::mem::replace(&mut last_log, log) != log {
+            if last_log != log {
+                last_log = log;
                 self.log_changed.notify_one();
             }
+
             match state {
                 Ok(()) if is_core_running => {}
                 Ok(()) | Err(Fatal::Stopped) => break STOPPED_MESSAGE.to_owned(),
                 Err(error) => break error.to_string(),
             }
+
             is_core_running = tokio::select! {
                 biased;
                 changed = metrics.changed() => changed.is_ok(),
                 () = tokio::time::sleep(self.lease_check_interval), if has_lease => true,
             };
         };
+
         // The core is expected to stop during shutdown.
         if !self.cancel.is_cancelled() {
-            self.fatal_error.send_if_modified(|previous| {
-                previous.is_none() && previous.replace(message).is_none()
-            });
+            report_fatal(&self.fatal_error, message);
         }
     }
 

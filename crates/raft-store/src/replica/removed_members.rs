@@ -20,7 +20,6 @@ pub(super) struct RemovedMembers(Mutex<HashMap<u64, Instant>>);
 impl RemovedMembers {
     /// Records the members that are in `before` but not in `after`.
     pub(super) fn record_removals(&self, before: &[Member], after: &[Member]) {
-        let has_member = |group: &[Member], id| group.iter().any(|m| m.raft_id == id);
         let mut removed = self.0.lock();
         removed
             .retain(|id, removed_at| removed_at.elapsed() < RETENTION && !has_member(after, *id));
@@ -33,6 +32,10 @@ impl RemovedMembers {
         let removed = self.0.lock();
         removed.get(&raft_id).is_some_and(|removed_at| removed_at.elapsed() < RETENTION)
     }
+}
+
+fn has_member(group: &[Member], raft_id: u64) -> bool {
+    group.iter().any(|member| member.raft_id == raft_id)
 }
 
 #[cfg(test)]

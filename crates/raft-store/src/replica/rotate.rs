@@ -7,7 +7,7 @@
 
 use super::{Replica, fatal_error};
 use crate::disk::keys::DATA_KEY_BYTES;
-use crate::error::StoreError;
+use crate::error::{StoreError, report_fatal};
 use crate::raft::snapshot::SnapshotFile;
 
 impl Replica {
@@ -30,14 +30,14 @@ impl Replica {
             self.0.log.reseal().await?;
             self.0.snapshot_file.write_with_retry(SnapshotFile::reseal).await
         };
-        resealed.await.map_err(fatal_error).inspect_err(|error| {
+        if let Err(error) = resealed.await.map_err(fatal_error) {
             // Corruption is always fatal, but a closed log is expected during shutdown.
             if !self.0.cancel.is_cancelled() {
-                self.0.fatal_error.send_if_modified(|fatal| {
-                    fatal.is_none() && fatal.replace(error.to_string()).is_none()
-                });
+                report_fatal(&self.0.fatal_error, &error);
             }
-        })?;
+            return Err(error);
+        }
+
         self.0.sealer.remove_old_keys();
         Ok(())
     }

@@ -55,54 +55,73 @@ impl Replica {
         body: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
         match rpc {
-            RaftRpc::Append => {
-                let call: WireAppendRequest = wire::decode(body, "append")?;
-                let consensus = self.check_target(call.target)?;
-                self.check_sender(from, call.vote)?;
-                let heartbeat = call.heartbeat;
-                let request = call.into_request()?;
-                let timeout =
-                    heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
-                consensus.record_contact(&request.vote, timeout);
-                if !request.entries.is_empty() {
-                    // Reject entries if the disk is full; the leader resends them later. Heartbeats are still handled.
-                    consensus.admission.check_space_for_entries()?;
-                }
-                let response = match heartbeat {
-                    Some(_) => consensus.handle_heartbeat(request).await?,
-                    None => consensus.raft.append_entries(request).await.map_err(fatal_error)?,
-                };
-                Ok(WireAppendResponse::from(response).encode_to_vec())
-            }
-            RaftRpc::Vote => {
-                let call: WireVoteRequest = wire::decode(body, "vote")?;
-                let consensus = self.check_target(call.target)?;
-                self.check_sender(from, call.vote)?;
-                let (is_pre_vote, request) = (call.pre_vote, call.into_request()?);
-                let response = if is_pre_vote {
-                    consensus.raft.pre_vote(request).await
-                } else {
-                    consensus.raft.vote(request).await
-                };
-                let mut reply = WireVoteResponse::from(response.map_err(fatal_error)?);
-                if is_pre_vote {
-                    reply.granted &= !consensus.timer.has_live_leader();
-                    if reply.granted {
-                        consensus.timer.record_pre_vote();
-                    }
-                } else if reply.granted {
-                    consensus.timer.clear_leader();
-                }
-                Ok(reply.encode_to_vec())
-            }
-            RaftRpc::TransferLeader => {
-                let call: WireTransferRequest = wire::decode(body, "transfer")?;
-                let consensus = self.check_target(call.target)?;
-                self.check_sender(from, call.from_leader)?;
-                let response = consensus.raft.handle_transfer_leader(call.into_request()?).await;
-                Ok(WireTransferResponse::from(response.map_err(fatal_error)?).encode_to_vec())
-            }
+            RaftRpc::Append => self.handle_append(from, body).await,
+            RaftRpc::Vote => self.handle_vote(from, body).await,
+            RaftRpc::TransferLeader => self.handle_transfer(from, body).await,
         }
+    }
+
+    async fn handle_append(&self, from: Option<&str>, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let call: WireAppendRequest = wire::decode(body, "append")?;
+        let consensus = self.check_target(call.target)?;
+        self.check_sender(from, call.vote)?;
+
+        let heartbeat = call.heartbeat;
+        let request = call.into_request()?;
+        let timeout = heartbeat.map(|h| Duration::from_millis(h.election_timeout_ms.into()));
+        consensus.record_contact(&request.vote, timeout);
+
+        // On a full disk, entries are rejected, and the leader resends them later. Heartbeats are
+        // still handled.
+        if !request.entries.is_empty() {
+            consensus.admission.check_space_for_entries()?;
+        }
+
+        let response = match heartbeat {
+            Some(_) => consensus.handle_heartbeat(request).await?,
+            None => consensus.raft.append_entries(request).await.map_err(fatal_error)?,
+        };
+        Ok(WireAppendResponse::from(response).encode_to_vec())
+    }
+
+    async fn handle_vote(&self, from: Option<&str>, body: &[u8]) -> Result<Vec<u8>, StoreError> {
+        let call: WireVoteRequest = wire::decode(body, "vote")?;
+        let consensus = self.check_target(call.target)?;
+        self.check_sender(from, call.vote)?;
+        let request = call.into_request()?;
+
+        if call.pre_vote {
+            let response = consensus.raft.pre_vote(request).await.map_err(fatal_error)?;
+            let mut reply = WireVoteResponse::from(response);
+
+            // openraft's lease has a fixed length, but the leader may have requested a longer
+            // timeout, and time during which this member was not running does not count.
+            reply.granted &= !consensus.timer.has_live_leader();
+            if reply.granted {
+                consensus.timer.record_pre_vote();
+            }
+            return Ok(reply.encode_to_vec());
+        }
+
+        let response = consensus.raft.vote(request).await.map_err(fatal_error)?;
+        let reply = WireVoteResponse::from(response);
+        if reply.granted {
+            consensus.timer.clear_leader();
+        }
+        Ok(reply.encode_to_vec())
+    }
+
+    async fn handle_transfer(
+        &self,
+        from: Option<&str>,
+        body: &[u8],
+    ) -> Result<Vec<u8>, StoreError> {
+        let call: WireTransferRequest = wire::decode(body, "transfer")?;
+        let consensus = self.check_target(call.target)?;
+        self.check_sender(from, call.from_leader)?;
+
+        let response = consensus.raft.handle_transfer_leader(call.into_request()?).await;
+        Ok(WireTransferResponse::from(response.map_err(fatal_error)?).encode_to_vec())
     }
 
     /// Receives a snapshot from the leader and installs it if it is complete and valid.
@@ -124,33 +143,36 @@ impl Replica {
         from: Option<&str>,
         mut chunks: ChunkStream,
     ) -> Result<Vec<u8>, StoreError> {
-        let truncated = || StoreError::Rejected("snapshot stream is truncated".to_owned());
-        let begin =
-            next_frame(&mut chunks).await?.and_then(|frame| frame.begin).ok_or_else(truncated)?;
+        let first = next_frame(&mut chunks).await?;
+        let begin = first.and_then(|frame| frame.begin).ok_or_else(truncated_error)?;
         let consensus = self.check_target(begin.target)?;
         self.check_sender(from, begin.vote)?;
+
         let vote = wire::required_vote(begin.vote)?;
         let header = begin.header.ok_or(WireError("snapshot"))?;
         let version = header.version;
         let meta = header.into_meta()?;
+
         // Reject early, using the size of the previous snapshot as an estimate.
-        consensus
-            .admission
-            .check_space_for_snapshot(self.0.snapshot_file.size_bytes().max(MIN_SNAPSHOT_SIZE))?;
+        let estimate = self.0.snapshot_file.size_bytes().max(MIN_SNAPSHOT_SIZE);
+        consensus.admission.check_space_for_snapshot(estimate)?;
+
         let mut decoder = SnapshotDecoder::default();
         let mut bytes = 0;
         let end = loop {
-            let frame = next_frame(&mut chunks).await?.ok_or_else(truncated)?;
+            let frame = next_frame(&mut chunks).await?.ok_or_else(truncated_error)?;
             consensus.record_contact(&vote, None);
             if let Some(end) = frame.end {
                 break end;
             }
+
             if crc32fast::hash(&frame.data) != frame.checksum {
                 return Err(StoreError::Rejected("snapshot chunk checksum mismatch".to_owned()));
             }
             bytes += frame.data.len() as u64;
             decoder.add_chunk(&frame.data)?;
         };
+
         consensus.admission.check_space_for_snapshot(bytes)?;
         let snapshot = StateSnapshot(decoder.finish(version, end)?.into());
         let installed = consensus.raft.install_full_snapshot(vote, Snapshot { meta, snapshot });
@@ -192,6 +214,10 @@ impl Replica {
             ))),
         }
     }
+}
+
+fn truncated_error() -> StoreError {
+    StoreError::Rejected("snapshot stream is truncated".to_owned())
 }
 
 async fn next_frame(chunks: &mut ChunkStream) -> Result<Option<SnapshotFrame>, StoreError> {

@@ -46,14 +46,16 @@ const MAX_BATCH_DELAY: Duration = Duration::from_millis(50);
 /// Batches transactions and proposes them to Raft.
 pub(crate) struct Committer {
     publisher: Arc<Publisher>,
-    // Unset until the replica joins a group.
+    /// Unset until the replica joins a group.
     consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
     precomputed: PrecomputedCell,
-    // Held while one transaction runs, which takes microseconds. An async lock would be slower because of the wakeup latency.
+    /// Held while one transaction runs, which takes microseconds. An async lock would be slower
+    /// because of the wakeup latency.
     queue: Mutex<Queue>,
-    // Held while a command is in flight.
+    /// Held while a command is in flight.
     propose_lock: tokio::sync::Mutex<()>,
-    // Runtime that opened the store. A batch is shared by many callers, so it must not depend on one caller's runtime.
+    /// Runtime that opened the store. A batch is shared by many callers, so it must not depend on
+    /// one caller's runtime.
     runtime: Handle,
 }
 
@@ -169,14 +171,13 @@ impl Committer {
         consensus: Arc<OnceLock<ErasedArc<Consensus>>>,
         precomputed: PrecomputedCell,
     ) -> Arc<Self> {
-        let (queue, propose_lock) = (Mutex::default(), tokio::sync::Mutex::new(()));
         Arc::new(Self {
             publisher,
             runtime: Handle::current(),
             consensus,
             precomputed,
-            queue,
-            propose_lock,
+            queue: Mutex::default(),
+            propose_lock: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -185,6 +186,8 @@ impl Committer {
         self.queue.lock()
     }
 
+    /// Runs `body` until its result is confirmed by a majority. It runs again if the batch that it
+    /// was based on fails, or if it does not fit into the open batch.
     pub(crate) async fn transact<R, E: From<StoreError>>(
         self: &Arc<Self>,
         now_ns: i64,
@@ -193,15 +196,18 @@ impl Committer {
     ) -> Result<R, E> {
         let consensus = self.consensus.get().ok_or(StoreError::NotLeader { leader: None })?;
         let mut attempts_left = MAX_ATTEMPTS;
+
         loop {
             let term = consensus.leader_term().boxed().await?;
             let submission = {
                 let mut queue = self.queue();
+                // Leadership may have been lost during the wait for the lock.
                 if !consensus.is_leader_in(term) {
                     continue;
                 }
-                self.run_transaction(&mut queue, consensus, term, (now_ns, request_id), &mut body)
+                self.run_transaction(&mut queue, consensus, term, now_ns, request_id, &mut body)
             };
+
             let (response, pending, has_writes) = match submission {
                 Submission::NoWrites(response, pending) => (response, pending, false),
                 Submission::Joined(result, pending) => (Ok(result), Some(pending), true),
@@ -210,14 +216,18 @@ impl Committer {
                     continue;
                 }
             };
+
+            // Even a transaction without writes has read the batch's writes, which may still fail.
             let mut outcome = match pending {
                 Some(pending) => self.wait_for_outcome(consensus, pending).await,
                 None => Outcome::Applied,
             };
+
             // A read-only result is not replicated, so confirm that no other leader has been elected since.
             if !has_writes && matches!(outcome, Outcome::Applied) {
                 outcome = consensus.confirm_leadership(term).boxed().await.into();
             }
+
             match outcome {
                 Outcome::Applied => return response,
                 Outcome::Failed(error) => return Err(error.into()),
@@ -227,12 +237,14 @@ impl Committer {
         }
     }
 
+    /// Runs `body` in the open batch. If there is none, opens one as soon as `body` writes.
     fn run_transaction<R, E: From<StoreError>>(
         self: &Arc<Self>,
         queue: &mut Queue,
         consensus: &ErasedArc<Consensus>,
         term: u64,
-        (now_ns, request_id): (i64, &str),
+        now_ns: i64,
+        request_id: &str,
         body: &mut impl FnMut(&mut Transaction) -> Result<R, E>,
     ) -> Submission<R, E> {
         queue.abandon_open_batch(|open| open.term != term, retry_outcome("raft term changed"));
@@ -240,6 +252,7 @@ impl Committer {
             |open| open.batch.is_aborted(),
             retry_outcome("another transaction in the batch panicked"),
         );
+
         let pending = queue.pending_batch(term);
         let Some(open) = &mut queue.open else {
             let mut batch = self.new_batch(queue, consensus, term, now_ns);
@@ -252,6 +265,7 @@ impl Committer {
                 Attempt::Full => Submission::NoWrites(Err(too_large_error().into()), None),
             };
         };
+
         match run_in_batch(&mut open.batch, request_id, body) {
             Attempt::NoWrites(response) => Submission::NoWrites(response, pending),
             Attempt::Added(result) => Submission::Joined(result, open.pending()),
@@ -265,6 +279,7 @@ impl Committer {
         {
             return Batch::new(View(Arc::clone(&in_flight.state)), in_flight.index + 1, now_ns);
         }
+
         let base = self.publisher.view();
         let last_index = consensus.last_log_index().max(base.version());
         Batch::new(base, last_index + 1, now_ns)
@@ -280,6 +295,7 @@ impl Committer {
     ) -> PendingBatch {
         queue.last_batch_id += 1;
         let id = queue.last_batch_id;
+
         // The task exits when the command completes, so it does not need to be joined.
         self.runtime.spawn(Arc::clone(self).propose_batch(consensus.clone(), id));
         let open = OpenBatch { id, term, batch, outcome_tx: watch::Sender::new(None) };
@@ -291,11 +307,13 @@ impl Committer {
         let _guard = self.propose_lock.lock().await;
         self.wait_for_more_transactions(id).await;
         let Some(ClosedBatch { term, command, outcome_tx }) = self.close_batch(id) else { return };
+
         let outcome = match command {
             Some(command) => consensus.propose(term, command).await,
             None => consensus.confirm_leadership(term).await,
         };
         let outcome = Outcome::from(outcome);
+
         {
             let mut queue = self.queue();
             queue.in_flight = None;
@@ -310,7 +328,8 @@ impl Committer {
     /// Yields so that callers of the previous command can join. They often submit again immediately, and one large
     /// command needs less disk I/O than two alternating ones.
     async fn wait_for_more_transactions(&self, id: u64) {
-        let (mut last_count, mut idle_yields) = (0, 0);
+        let mut last_count = 0;
+        let mut idle_yields = 0;
         let deadline = Instant::now() + MAX_BATCH_DELAY;
         while idle_yields < IDLE_YIELDS && Instant::now() < deadline {
             tokio::task::yield_now().await;
@@ -329,10 +348,13 @@ impl Committer {
                 .send_replace(Some(retry_outcome("another transaction in the batch panicked")));
             return None;
         }
+
         let Some(finished) = batch.finish() else {
             return Some(ClosedBatch { term, command: None, outcome_tx });
         };
-        let (index, command) = (finished.index(), finished.encode_command());
+
+        let index = finished.index();
+        let command = finished.encode_command();
         let FinishedBatch { base, applied, .. } = finished;
         let state = Arc::clone(&applied.state);
         let position = (term, index);
@@ -348,18 +370,17 @@ impl Committer {
         mut pending: PendingBatch,
     ) -> Outcome {
         let waited = consensus.commit_timeout;
-        let result = match timeout(waited, pending.outcome_rx.wait_for(Option::is_some)).await {
-            Ok(result) => Some(result.ok().and_then(|outcome| outcome.clone())),
-            Err(_) => None,
-        };
-        if let Some(result) = result {
-            return result.unwrap_or_else(stopped_outcome);
+        if let Ok(result) = timeout(waited, pending.outcome_rx.wait_for(Option::is_some)).await {
+            return result.ok().and_then(|outcome| outcome.clone()).unwrap_or_else(stopped_outcome);
         }
+
+        // A batch that is still open will never be proposed, so its callers can be sure that
+        // nothing was written. One that is in flight may still be applied.
         let not_proposed = Outcome::Failed(consensus.no_quorum_error());
         let mut queue = self.queue();
         queue.abandon_open_batch(|open| open.id == pending.id, not_proposed);
-        let result = pending.outcome_rx.borrow().clone();
-        result.unwrap_or(Outcome::Failed(StoreError::Timeout { waited }))
+        let outcome = pending.outcome_rx.borrow().clone();
+        outcome.unwrap_or(Outcome::Failed(StoreError::Timeout { waited }))
     }
 }
 
@@ -373,6 +394,7 @@ fn run_in_batch<R, E: From<StoreError>>(
         let request_id = request_id.to_owned();
         return Attempt::NoWrites(Err(StoreError::DuplicateRequest { request_id, version }.into()));
     }
+
     // The caller has verified that the batch is not aborted.
     let Some(mut transaction) = batch.begin() else { return Attempt::Full };
     let response = body(&mut transaction);
@@ -383,6 +405,7 @@ fn run_in_batch<R, E: From<StoreError>>(
             return Attempt::NoWrites(response);
         }
     };
+
     if let Err(error) = check_size(bytes, MAX_COMMAND_BYTES) {
         batch.rollback(transaction);
         return Attempt::NoWrites(Err(error.into()));
@@ -391,6 +414,7 @@ fn run_in_batch<R, E: From<StoreError>>(
         batch.rollback(transaction);
         return Attempt::Full;
     }
+
     batch.commit(transaction, bytes, request_id);
     Attempt::Added(result)
 }

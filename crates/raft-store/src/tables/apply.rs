@@ -78,6 +78,7 @@ pub(crate) fn apply(
             return Err(StoreError::DuplicateRequest { request_id: request_id.clone(), version });
         }
     }
+
     let mut seen = FxHashSet::default();
     seen.reserve(command.actions.len());
     let mut steps = Vec::with_capacity(command.actions.len());
@@ -89,8 +90,10 @@ pub(crate) fn apply(
         }
         steps.push(step);
     }
+
     let mut state = base.clone();
     state.version = index;
+
     // Release old names first, so that name uniqueness does not depend on the order of actions.
     for step in &steps {
         let old = match step {
@@ -104,6 +107,7 @@ pub(crate) fn apply(
         };
         state.remove(object::kind(old), object::id(old));
     }
+
     let mut changes = Vec::with_capacity(steps.len());
     for step in steps {
         changes.push(apply_action(&mut state, step, index, command.proposed_at_ns)?);
@@ -111,6 +115,7 @@ pub(crate) fn apply(
     for request_id in &command.request_ids {
         state.record_request(request_id, index);
     }
+
     Ok(AppliedCommand { state: Arc::new(state), changes })
 }
 
@@ -166,6 +171,7 @@ fn apply_action(
         }
         ValidatedAction::Put { object, old } => (object, old),
     };
+
     let kind = object::kind(&object);
     let name = object::name(&object);
     let owner = if name.is_empty() { None } else { state.table(kind).by_name(name) };
@@ -175,6 +181,7 @@ fn apply_action(
             name: name.to_owned(),
         });
     }
+
     let now = time::from_nanos(now_ns);
     let (created_at, created_index) = match &old {
         Some(old) => object::meta(old).map_or((None, 0), |m| (m.created_at, m.created_index)),
@@ -183,6 +190,7 @@ fn apply_action(
     let version = Some(Version { index });
     let meta = Meta { version, created_at, updated_at: Some(now), created_index };
     object::set_meta(&mut object, meta);
+
     let object = state.share_spec(object, old.as_deref());
     state.put(Arc::clone(&object));
     let action = if old.is_some() { Action::Updated } else { Action::Created };
@@ -196,13 +204,16 @@ pub(crate) fn validated_key(object: &Object) -> Result<(Kind, String), StoreErro
     if kind == Kind::Unknown {
         return Err(unsupported_error());
     }
+
     id::validate(object::kind_name(kind), id)?;
     Ok((kind, id.to_owned()))
 }
 
 fn require_object(base: &State, kind: Kind, id: &str) -> Result<Arc<Object>, StoreError> {
-    let not_found = || StoreError::NotFound { kind: object::kind_name(kind), id: id.to_owned() };
-    base.table(kind).get(id).cloned().ok_or_else(not_found)
+    base.table(kind)
+        .get(id)
+        .cloned()
+        .ok_or_else(|| StoreError::NotFound { kind: object::kind_name(kind), id: id.to_owned() })
 }
 
 fn unsupported_error() -> StoreError {

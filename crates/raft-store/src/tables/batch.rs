@@ -27,7 +27,7 @@ const COMMAND_OVERHEAD: usize = 64;
 /// Transactions based on `base` that are applied together at `index`.
 pub(crate) struct Batch {
     base: View,
-    // Moved into the running transaction. Remains `None` if that transaction panics.
+    /// Moved into the running transaction. Remains `None` if that transaction panics.
     working_view: Option<View>,
     index: u64,
     /// Wall-clock time of the first transaction, used for the whole batch.
@@ -89,7 +89,7 @@ impl Batch {
     /// written in the batch already have their final version, so updates based on older versions are rejected.
     pub(crate) fn begin(&mut self) -> Option<Transaction> {
         let working = self.working_view.take()?;
-        Some(Transaction::new(self.base.clone(), working, (self.index, self.now_ns)))
+        Some(Transaction::new(self.base.clone(), working, self.index, self.now_ns))
     }
 
     /// Discards a transaction's writes.
@@ -101,6 +101,7 @@ impl Batch {
     pub(crate) fn commit(&mut self, transaction: Transaction, bytes: usize, request_id: &str) {
         self.encoded_bytes += bytes + request_id.len();
         self.transaction_count += 1;
+
         let (mut working, touched) = transaction.into_parts();
         self.add_writes(touched);
         if !request_id.is_empty() {
@@ -110,11 +111,14 @@ impl Batch {
         self.working_view = Some(working);
     }
 
+    /// Merges a transaction's writes into the batch's, keeping one record per object.
     fn add_writes(&mut self, writes: Vec<UndoRecord>) {
         if self.writes.is_empty() {
             self.writes = writes;
             return;
         }
+
+        // The writes of the first transaction are indexed only when a second one arrives.
         let unindexed = self.writes.iter().enumerate().skip(self.positions.len());
         self.positions.extend(unindexed.map(|(position, write)| (write.key, position)));
         for write in writes {
@@ -131,19 +135,12 @@ impl Batch {
     /// Computes the net change for each modified object. Returns `None` if the batch has no effect.
     pub(crate) fn finish(self) -> Option<FinishedBatch> {
         let mut state = self.working_view?.0;
-        let change = |UndoRecord { before: old, after: new, .. }| {
-            let (action, object) = match (&old, new) {
-                (None, None) => return None,
-                (None, Some(object)) => (Action::Created, object),
-                (Some(_), Some(object)) => (Action::Updated, object),
-                (Some(old), None) => (Action::Removed, Arc::clone(old)),
-            };
-            Some(Change { action, object, old })
-        };
-        let changes: Vec<_> = self.writes.into_iter().filter_map(change).collect();
+        let changes: Vec<_> = self.writes.into_iter().filter_map(net_change).collect();
+
         if changes.is_empty() && self.request_ids.is_empty() {
             return None;
         }
+
         Arc::make_mut(&mut state).version = self.index;
         Some(FinishedBatch {
             base: self.base.0,
@@ -155,6 +152,17 @@ impl Batch {
     }
 }
 
+/// Returns the overall change to an object, or `None` if the batch created and removed it again.
+fn net_change(write: UndoRecord) -> Option<Change> {
+    let (action, object) = match (&write.before, write.after) {
+        (None, None) => return None,
+        (None, Some(object)) => (Action::Created, object),
+        (Some(_), Some(object)) => (Action::Updated, object),
+        (Some(old), None) => (Action::Removed, Arc::clone(old)),
+    };
+    Some(Change { action, object, old: write.before })
+}
+
 impl FinishedBatch {
     pub(crate) fn index(&self) -> u64 {
         self.index
@@ -162,8 +170,7 @@ impl FinishedBatch {
 
     /// Encodes the command for replication.
     pub(crate) fn encode_command(&self) -> Bytes {
-        let (index, now_ns) = (self.index, self.now_ns);
-        command::encode(&self.applied.changes, &self.request_ids, index, now_ns)
+        command::encode(&self.applied.changes, &self.request_ids, self.index, self.now_ns)
     }
 }
 

@@ -32,8 +32,8 @@ pub struct Change {
 impl std::fmt::Debug for Change {
     // Omit the object, which may contain a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (kind, id) = (object::kind(&self.object), object::id(&self.object));
-        write!(f, "{:?} {} {id}", self.action, object::kind_name(kind))
+        let kind = object::kind_name(object::kind(&self.object));
+        write!(f, "{:?} {kind} {}", self.action, object::id(&self.object))
     }
 }
 

@@ -32,10 +32,12 @@ pub(crate) fn encode(
             }
         }
     }
+
     // Concatenated protobuf messages are merged on decoding.
     let request_ids = request_ids.to_vec();
     let trailer = RaftCommand { actions: Vec::new(), request_ids, proposed_at_ns, index };
     out.extend_from_slice(&trailer.encode_to_vec());
+
     // The log caches the command, and accounts only for its length.
     out.shrink_to_fit();
     out.into()
@@ -47,6 +49,7 @@ fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64)
     if base_version != 0 {
         size += 1 + encoded_len_varint(base_version);
     }
+
     out.push(COMMAND_ACTIONS);
     encode_varint(size as u64, out);
     out.push(key);
@@ -59,7 +62,8 @@ fn encode_object(out: &mut Vec<u8>, key: u8, object: &Object, base_version: u64)
 }
 
 fn encode_removal(out: &mut Vec<u8>, object: &Object) {
-    let (kind, id) = (object::kind(object) as i32, object::id(object).to_owned());
+    let kind = object::kind(object) as i32;
+    let id = object::id(object).to_owned();
     let action = StoreAction { action: Some(Act::Remove(Remove { kind, id })), base_version: 0 };
     out.push(COMMAND_ACTIONS);
     encode_varint(action.encoded_len() as u64, out);

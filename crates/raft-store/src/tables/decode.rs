@@ -59,19 +59,30 @@ impl<'a> Decoder<'a> {
     }
 
     fn task(&mut self, bytes: &'a [u8]) -> Result<Task, DecodeError> {
-        let mut specs = (None, 0);
+        let mut encoded_spec = None;
+        let mut spec_count = 0;
         let mut task: Task = decode_with(bytes, |_, field, body| {
             if field == TASK_SPEC {
-                specs = (Some(body), specs.1 + 1);
+                encoded_spec = Some(body);
+                spec_count += 1;
             }
             Ok(field == TASK_SPEC)
         })?;
-        let (Some(spec), 1) = specs else { return Task::decode(bytes) };
-        task.spec = self.specs.get(spec).cloned();
-        if task.spec.is_none() {
-            task.spec = Some(TaskSpec::decode(spec)?.into());
-            self.state.share_task_spec(&mut task);
-            self.specs.extend(task.spec.clone().map(|decoded| (spec, decoded)));
+
+        // Protobuf merges a field that occurs several times, which only the regular decoder does.
+        let (Some(encoded_spec), 1) = (encoded_spec, spec_count) else {
+            return Task::decode(bytes);
+        };
+
+        if let Some(spec) = self.specs.get(encoded_spec) {
+            task.spec = Some(spec.clone());
+            return Ok(task);
+        }
+
+        task.spec = Some(TaskSpec::decode(encoded_spec)?.into());
+        self.state.share_task_spec(&mut task);
+        if let Some(spec) = &task.spec {
+            self.specs.insert(encoded_spec, spec.clone());
         }
         Ok(task)
     }
@@ -85,6 +96,8 @@ fn decode_with<'a, M: Message + Default>(
     let mut message = M::default();
     while !bytes.is_empty() {
         let (field, wire_type) = decode_key(&mut bytes)?;
+
+        // `bytes` advances past the field only if it is intercepted.
         let mut rest = bytes;
         if wire_type == WireType::LengthDelimited
             && let Ok(length) = usize::try_from(decode_varint(&mut rest)?)

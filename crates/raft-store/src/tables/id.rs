@@ -13,17 +13,21 @@ pub(crate) struct Id(u64, u64, u64, u64);
 
 impl From<&str> for Id {
     fn from(text: &str) -> Self {
-        let mut bytes = [0; MAX_ID_BYTES + 1];
-        match (bytes[..MAX_ID_BYTES].get_mut(..text.len()), u8::try_from(text.len())) {
-            (Some(start), Ok(length)) => {
-                start.copy_from_slice(text.as_bytes());
-                bytes[MAX_ID_BYTES] = length;
-                let (words, _) = bytes.as_chunks();
-                let word = |index: usize| u64::from_be_bytes(words[index]);
-                Self(word(0), word(1), word(2), word(3))
-            }
-            _ => Self::INVALID,
+        if text.len() > MAX_ID_BYTES {
+            return Self::INVALID;
         }
+
+        let mut bytes = [0; MAX_ID_BYTES + 1];
+        bytes[..text.len()].copy_from_slice(text.as_bytes());
+        bytes[MAX_ID_BYTES] = text.len() as u8;
+
+        let (words, _) = bytes.as_chunks();
+        Self(
+            u64::from_be_bytes(words[0]),
+            u64::from_be_bytes(words[1]),
+            u64::from_be_bytes(words[2]),
+            u64::from_be_bytes(words[3]),
+        )
     }
 }
 
@@ -34,11 +38,14 @@ impl Id {
     const INVALID: Self = Self(u64::MAX, u64::MAX, u64::MAX, u64::MAX);
 
     pub(crate) fn starts_with(self, prefix: Self) -> bool {
-        let words = |id: Self| [id.0, id.1, id.2, id.3].map(u64::to_be_bytes);
-        let (id, prefix) = (words(self), words(prefix));
-        let (id, prefix) = (id.as_flattened(), prefix.as_flattened());
-        let length = usize::from(prefix[MAX_ID_BYTES]);
-        length <= MAX_ID_BYTES && id[..length] == prefix[..length]
+        let id = self.to_words();
+        let prefix = prefix.to_words();
+        let length = usize::from(prefix.as_flattened()[MAX_ID_BYTES]);
+        length <= MAX_ID_BYTES && id.as_flattened()[..length] == prefix.as_flattened()[..length]
+    }
+
+    fn to_words(self) -> [[u8; 8]; 4] {
+        [self.0, self.1, self.2, self.3].map(u64::to_be_bytes)
     }
 }
 

@@ -22,7 +22,8 @@ enum Tasks {
 impl Tasks {
     /// Returns the additions in ascending order, and the tree.
     fn split(&self) -> (Vec<&Id>, &OrdSet<Id>) {
-        let (mut added, mut tasks) = (Vec::new(), self);
+        let mut added = Vec::new();
+        let mut tasks = self;
         loop {
             match tasks {
                 Self::Added { id, rest, .. } => {
@@ -49,6 +50,7 @@ impl Tasks {
         if let Some(Self::Tree(tree)) = Arc::get_mut(tasks) {
             return edit(tree);
         }
+
         let (added, tree) = tasks.split();
         let mut tree = tree.clone();
         tree.extend(added.into_iter().copied());
@@ -65,9 +67,14 @@ pub(crate) struct NodeIndex(OrdMap<Id, Arc<Tasks>>);
 impl NodeIndex {
     /// Moves a task from the `old` node to the `new` node.
     pub(crate) fn update(&mut self, task: Id, old: Option<Id>, new: Option<Id>) {
-        if old != new {
-            old.into_iter().for_each(|node| self.remove(node, task));
-            new.into_iter().for_each(|node| self.insert(node, task));
+        if old == new {
+            return;
+        }
+        if let Some(node) = old {
+            self.remove(node, task);
+        }
+        if let Some(node) = new {
+            self.insert(node, task);
         }
     }
 
@@ -76,6 +83,7 @@ impl NodeIndex {
             self.0.insert(node, Arc::new(Tasks::Tree(OrdSet::unit(id))));
             return;
         };
+
         let additions = tasks.additions() + 1;
         if additions > MAX_ADDITIONS {
             Tasks::edit_tree(tasks, |tree| tree.insert(id));
@@ -100,6 +108,8 @@ impl NodeIndex {
         let (added, tree) = self.0.get(&node).map(|tasks| tasks.split()).unzip();
         let mut added = added.into_iter().flatten().peekable();
         let mut tree = tree.into_iter().flatten().peekable();
+
+        // Merge the two sorted sequences.
         std::iter::from_fn(move || match tree.peek() {
             Some(next) => added.next_if(|id| id < next).or_else(|| tree.next()),
             None => added.next(),

@@ -25,17 +25,30 @@ fn field_matches(expected: &str, actual: Option<&str>) -> bool {
     expected.is_empty() || actual == Some(expected)
 }
 
+/// Returns the ID of a service, or of a task's service.
+fn service_id(object: &Object) -> Option<&str> {
+    match Task::from_object(object) {
+        Some(task) => Some(&task.service_id),
+        None => Some(&Service::from_object(object)?.id),
+    }
+}
+
+/// Returns the ID of a node, or of a task's node.
+fn node_id(object: &Object) -> Option<&str> {
+    match Task::from_object(object) {
+        Some(task) => Some(&task.node_id),
+        None => Some(&Node::from_object(object)?.id),
+    }
+}
+
 impl Selector {
     /// Returns whether the object matches the selector.
     pub fn matches(&self, object: &Object) -> bool {
-        let task = Task::from_object(object);
-        let service = || Service::from_object(object).map(|s| &*s.id);
-        let node = || Node::from_object(object).map(|n| &*n.id);
         self.kind.is_none_or(|kind| object::kind(object) == kind)
             && field_matches(&self.id, Some(object::id(object)))
             && field_matches(&self.name, Some(object::name(object)))
-            && field_matches(&self.service_id, task.map(|t| &*t.service_id).or_else(service))
-            && field_matches(&self.node_id, task.map(|t| &*t.node_id).or_else(node))
+            && field_matches(&self.service_id, service_id(object))
+            && field_matches(&self.node_id, node_id(object))
     }
 
     /// Returns whether the object matches before or after the change.

@@ -144,8 +144,12 @@ impl Index<Id> {
         old: impl Iterator<Item = &'a str>,
         new: impl Iterator<Item = &'a str>,
     ) {
-        old.for_each(|key| self.update(id, Some(key.into()), None));
-        new.for_each(|key| self.update(id, None, Some(key.into())));
+        for key in old {
+            self.update(id, Some(key.into()), None);
+        }
+        for key in new {
+            self.update(id, None, Some(key.into()));
+        }
     }
 }
 
@@ -168,24 +172,17 @@ impl Indexes {
     fn update(&mut self, id: &Id, old: Option<&Object>, new: Option<&Object>) {
         let object = old.or(new);
         if object.and_then(Task::from_object).is_some() {
-            let [old, new] = [old, new].map(|object| object.and_then(Task::from_object));
-            self.update_task(id, old, new);
+            self.update_task(id, old.and_then(Task::from_object), new.and_then(Task::from_object));
         } else if object.and_then(Service::from_object).is_some() {
-            let [old, new] = [old, new]
-                .map(|object| Service::from_object(object?)?.spec.as_ref()?.task.as_ref());
-            self.update_service(id, old, new);
+            self.update_service(id, old.and_then(task_template), new.and_then(task_template));
         }
     }
 
     fn update_task(&mut self, id: &Id, old: Option<&Task>, new: Option<&Task>) {
         self.task_summaries.update_task(old, new);
-        let both = [old, new];
-        let [old_key, new_key] = both.map(|task| task.map(spec_version_key));
-        self.tasks_by_spec_version.update(id, old_key, new_key);
-        let [old_key, new_key] = both.map(|task| task.map(|t| Id::from(t.node_id.as_str())));
-        self.tasks_by_node.update(*id, old_key, new_key);
-        let [old_key, new_key] = both.map(|task| task.filter(|t| !t.should_run()).map(|_| ()));
-        self.tasks_desired_to_stop.update(id, old_key, new_key);
+        self.tasks_by_spec_version.update(id, old.map(spec_version_key), new.map(spec_version_key));
+        self.tasks_by_node.update(*id, old.map(node_key), new.map(node_key));
+        self.tasks_desired_to_stop.update(id, old.and_then(stop_key), new.and_then(stop_key));
     }
 
     fn update_service(&mut self, id: &Id, old: Option<&TaskSpec>, new: Option<&TaskSpec>) {
@@ -197,6 +194,24 @@ impl Indexes {
 
 fn spec_version_key(task: &Task) -> (Id, u64) {
     (task.service_id.as_str().into(), task.spec_version)
+}
+
+fn node_key(task: &Task) -> Id {
+    task.node_id.as_str().into()
+}
+
+/// The index of the tasks that should stop has a single key.
+fn stop_key(task: &Task) -> Option<()> {
+    if task.should_run() { None } else { Some(()) }
+}
+
+/// Returns the task template, if the object is a service.
+fn task_template(object: &Object) -> Option<&TaskSpec> {
+    Service::from_object(object)?.spec.as_ref()?.task.as_ref()
+}
+
+fn is_down_node(object: &Object) -> bool {
+    Node::from_object(object).is_some_and(Node::is_down)
 }
 
 fn network_ids(task: Option<&TaskSpec>) -> impl Iterator<Item = &str> {
@@ -219,7 +234,7 @@ pub(crate) struct State {
     pub(crate) version: u64,
     tables: [Table; KIND_COUNT],
     indexes: Indexes,
-    // Applied requests, indexed by ID for lookup and by version for eviction.
+    /// Applied requests, indexed by ID for lookup and by version for eviction.
     requests: OrdMap<Arc<str>, u64>,
     requests_by_version: OrdSet<(u64, Arc<str>)>,
 }
@@ -240,6 +255,7 @@ impl State {
         let id: Arc<str> = id.into();
         self.requests.insert(Arc::clone(&id), version);
         self.requests_by_version.insert((version, id));
+
         while self.requests_by_version.len() > MAX_REQUEST_IDS {
             let Some(oldest) = self.requests_by_version.get_min().cloned() else { break };
             self.requests_by_version.remove(&oldest);
@@ -266,10 +282,12 @@ impl State {
 
     /// Replaces the task's spec with the equal spec of a sibling, if there is one.
     pub(crate) fn share_task_spec(&self, task: &mut Task) {
-        let siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
-        let other = siblings.map(|id| self.table(Kind::Task).get(*id)).next().flatten();
-        let shared = other.and_then(|other| Task::from_object(other)?.spec.as_ref());
-        if let Some(shared) = shared.filter(|shared| task.spec.as_ref() == Some(*shared)) {
+        let mut siblings = self.indexes.tasks_by_spec_version.get(spec_version_key(task));
+        let sibling = siblings.next().and_then(|id| self.table(Kind::Task).get(*id));
+        let shared = sibling.and_then(|sibling| Task::from_object(sibling)?.spec.as_ref());
+        if let Some(shared) = shared
+            && task.spec.as_ref() == Some(shared)
+        {
             task.spec = Some(shared.clone());
         }
     }
@@ -277,8 +295,10 @@ impl State {
     /// Inserts or replaces an object and returns the previous value.
     pub(crate) fn put(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let table = &mut self.tables[object::kind(&object) as usize];
-        let (id, name) = (Id::from(object::id(&object)), object::name(&object));
+        let id = Id::from(object::id(&object));
+        let name = object::name(&object);
         let old = table.by_id.insert(id, Row(Arc::clone(&object))).map(|Row(old)| old);
+
         let renamed = old.as_ref().is_none_or(|old| object::name(old) != name);
         if renamed {
             if let Some(old) = &old {
@@ -288,6 +308,7 @@ impl State {
                 table.by_name.insert(name.into(), id);
             }
         }
+
         self.update_indexes(id, old.as_deref(), Some(&object));
         old
     }
@@ -303,9 +324,10 @@ impl State {
 
     fn update_indexes(&mut self, id: Id, old: Option<&Object>, new: Option<&Object>) {
         self.indexes.update(&id, old, new);
-        let [was_down, is_down] =
-            [old, new].map(|object| object.and_then(Node::from_object).is_some_and(Node::is_down));
-        if was_down != is_down {
+
+        // The tasks of a node that is down do not count as running.
+        let is_down = new.is_some_and(is_down_node);
+        if old.is_some_and(is_down_node) != is_down {
             let Indexes { tasks_by_node, task_summaries, .. } = &mut self.indexes;
             let table = &self.tables[Kind::Task as usize];
             let tasks = tasks_by_node.get(id).filter_map(|id| Task::from_object(table.get(*id)?));

@@ -39,6 +39,7 @@ impl History {
         if !changes.is_empty() {
             self.without_tasks.push(Arc::new(Commit { version: commit.version, changes }));
         }
+
         self.all.push(commit);
         self.all.evict(MAX_BUFFERED_CHANGES, u64::MAX);
         // The commits in both buffers share their objects.
@@ -56,6 +57,11 @@ struct RecentCommits {
 }
 
 impl RecentCommits {
+    /// Creates an empty buffer that lacks the commits up to `version`.
+    fn starting_after(version: u64) -> Self {
+        Self { evicted_version: version, ..Self::default() }
+    }
+
     fn push(&mut self, commit: Arc<Commit>) {
         self.change_count += commit.changes.len();
         self.commits.push_back(commit);
@@ -85,9 +91,9 @@ impl RecentCommits {
 /// Holds the latest view and recent commits of a store, and notifies subscribers.
 pub(crate) struct Publisher {
     current: ArcSwap<State>,
-    // Held while updating the view, so that a subscription starts at an exact version.
+    /// Held while updating the view, so that a subscription starts at an exact version.
     recent: Mutex<History>,
-    // Notification counter. Subscribers read the commits from `recent`.
+    /// Notification counter. Subscribers read the commits from `recent`.
     notifier: watch::Sender<u64>,
 }
 
@@ -124,8 +130,10 @@ impl Publisher {
     pub(crate) fn replace_state(&self, state: Arc<State>) {
         {
             let mut recent = self.recent();
-            let empty = || RecentCommits { evicted_version: state.version, ..Default::default() };
-            *recent = History { all: empty(), without_tasks: empty() };
+            *recent = History {
+                all: RecentCommits::starting_after(state.version),
+                without_tasks: RecentCommits::starting_after(state.version),
+            };
             self.current.store(state);
         }
         self.notifier.send_modify(|count| *count += 1);
@@ -139,8 +147,13 @@ impl Publisher {
     }
 
     fn subscription(self: &Arc<Self>, view: View, cursor: u64) -> Subscription {
-        let (publisher, notifier) = (Arc::clone(self), self.notifier.subscribe());
-        Subscription { publisher, notifier, view, cursor, selectors: Vec::new() }
+        Subscription {
+            publisher: Arc::clone(self),
+            notifier: self.notifier.subscribe(),
+            view,
+            cursor,
+            selectors: Vec::new(),
+        }
     }
 
     pub(crate) fn subscribe_after(self: &Arc<Self>, cursor: u64) -> Result<Subscription, Lagged> {
@@ -150,6 +163,7 @@ impl Publisher {
         if cursor > view.version() {
             return Err(Lagged);
         }
+
         recent.all.first_after(cursor)?;
         Ok(self.subscription(view, cursor))
     }
@@ -188,13 +202,18 @@ impl Subscription {
         self
     }
 
+    fn selects(&self, change: &Change) -> bool {
+        self.selectors.is_empty()
+            || self.selectors.iter().any(|selector| selector.matches_change(change))
+    }
+
     fn filter_commit(&self, commit: &Arc<Commit>) -> Option<Arc<Commit>> {
         if self.selectors.is_empty() {
             return Some(Arc::clone(commit));
         }
-        let matches =
-            |c: &&Change| self.selectors.iter().any(|selector| selector.matches_change(c));
-        let changes: Vec<Change> = commit.changes.iter().filter(matches).cloned().collect();
+
+        let changes: Vec<Change> =
+            commit.changes.iter().filter(|change| self.selects(change)).cloned().collect();
         let version = commit.version;
         (!changes.is_empty()).then(|| Arc::new(Commit { version, changes }))
     }
@@ -221,6 +240,7 @@ impl Subscription {
                     None => continue,
                 }
             }
+
             // The channel cannot close while the publisher is held, and a resync would be correct anyway.
             self.notifier.changed().await.map_err(|_| Lagged)?;
         }
@@ -238,25 +258,37 @@ impl Subscription {
     }
 
     fn may_match_tasks(&self) -> bool {
-        let may_match = |selector: &Selector| selector.kind.is_none_or(|kind| kind == Kind::Task);
-        self.selectors.is_empty() || self.selectors.iter().any(may_match)
+        self.selectors.is_empty()
+            || self
+                .selectors
+                .iter()
+                .any(|selector| selector.kind.is_none_or(|kind| kind == Kind::Task))
     }
 
+    /// Returns the first commit after the cursor, and advances the view if there is no later one.
     fn take_next(&mut self, has_tasks: bool) -> Result<Option<Arc<Commit>>, Lagged> {
         let history = self.publisher.recent();
         let recent = if has_tasks { &history.all } else { &history.without_tasks };
         let next = recent.first_after(self.cursor)?.cloned();
-        let version = next.as_ref().map(|commit| commit.version);
-        let is_last = version.is_some() && version == recent.commits.back().map(|c| c.version);
+
+        let is_last = next.as_ref().is_some_and(|commit| {
+            recent.commits.back().is_some_and(|last| last.version == commit.version)
+        });
         // Skipped task changes must advance the view too, which would otherwise retain the old tasks.
-        let has_skipped = !has_tasks && version.is_none();
-        let latest = (is_last || has_skipped).then(|| self.publisher.view());
-        // Replacing the view can free many objects, which must not delay commits.
-        drop(history);
-        if let Some(view) = latest {
-            self.cursor = if has_skipped { view.version() } else { self.cursor };
-            self.view = view;
+        let has_skipped = !has_tasks && next.is_none();
+        if !is_last && !has_skipped {
+            return Ok(next);
         }
+
+        // The view is read under the lock, so that it matches the history. Replacing the old one
+        // can free many objects, which must not delay commits.
+        let view = self.publisher.view();
+        drop(history);
+        if has_skipped {
+            self.cursor = view.version();
+        }
+        self.view = view;
+
         Ok(next)
     }
 
@@ -267,11 +299,8 @@ impl Subscription {
     pub fn catch_up(&mut self) -> Commit {
         let before = self.view.clone();
         let view = self.resync();
-        let matches = |c: &Change| {
-            self.selectors.is_empty()
-                || self.selectors.iter().any(|selector| selector.matches_change(c))
-        };
-        let changes = before.0.changes_until(&view.0).filter(matches).collect();
+        let changes =
+            before.0.changes_until(&view.0).filter(|change| self.selects(change)).collect();
         Commit { version: view.version(), changes }
     }
 

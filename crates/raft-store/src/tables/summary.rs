@@ -33,7 +33,8 @@ impl TaskSummaries {
     pub(crate) fn update_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
         if let Some(task) = new {
             let running = self.count_as_running(task);
-            let (service, last_write) = (Id::from(&*task.service_id), task.version());
+            let service = Id::from(&*task.service_id);
+            let last_write = task.version();
             if let Some(summary) = self.by_service.get_mut(&service) {
                 summary.total += 1;
                 summary.running += running;
@@ -42,8 +43,10 @@ impl TaskSummaries {
                 self.by_service.insert(service, TaskSummary { total: 1, running, last_write });
             }
         }
+
         let Some(task) = old else { return };
-        let (service, running) = (Id::from(task.service_id.as_str()), self.count_as_running(task));
+        let service = Id::from(&*task.service_id);
+        let running = self.count_as_running(task);
         let Some(summary) = self.by_service.get_mut(&service) else { return };
         summary.total -= 1;
         summary.running -= running;
@@ -64,6 +67,7 @@ impl TaskSummaries {
         } else {
             self.down_nodes.remove(&node_id);
         }
+
         for task in tasks.filter(|task| is_running(task)) {
             if let Some(summary) = self.by_service.get_mut(&Id::from(&*task.service_id)) {
                 summary.running = if is_down { summary.running - 1 } else { summary.running + 1 };
@@ -72,8 +76,7 @@ impl TaskSummaries {
     }
 
     fn count_as_running(&self, task: &Task) -> u64 {
-        let is_node_down = || self.down_nodes.contains(&Id::from(&*task.node_id));
-        u64::from(is_running(task) && !is_node_down())
+        u64::from(is_running(task) && !self.down_nodes.contains(&Id::from(&*task.node_id)))
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct UndoRecord {
 
 /// Set of writes on top of a view.
 pub struct Transaction {
-    // State before the batch, used to look up creation timestamps.
+    /// State before the batch, used to look up creation timestamps.
     base: View,
     working: View,
     meta: Meta,
@@ -43,7 +43,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// Creates a transaction on `working` that writes at version `index`.
-    pub(crate) fn new(base: View, working: View, (index, now_ns): (u64, i64)) -> Self {
+    pub(crate) fn new(base: View, working: View, index: u64, now_ns: i64) -> Self {
         let now = Some(time::from_nanos(now_ns));
         let version = Some(Version { index });
         let meta = Meta { version, created_at: now, updated_at: now, created_index: index };
@@ -58,15 +58,14 @@ impl Transaction {
     /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the ID or name is in use,
     /// and [`StoreError::Invalid`] if the ID is empty or too long.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let already_exists =
-            |name: &str| StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() };
         id::validate(T::NOUN, object.id())?;
         if self.working.get_including_deleted::<T>(object.id()).is_some() {
-            return Err(already_exists(object.id()));
+            return Err(already_exists::<T>(object.id()));
         }
         if !object.name().is_empty() && self.working.by_name::<T>(object.name()).is_some() {
-            return Err(already_exists(object.name()));
+            return Err(already_exists::<T>(object.name()));
         }
+
         let index = self.put(object, None);
         self.undo_log[index].base_version = 0;
         Ok(())
@@ -76,17 +75,22 @@ impl Transaction {
     /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
         let old = Arc::clone(self.require_existing::<T>(object.id())?);
-        let (expected, actual) = (object.version(), object::version(&old));
+
+        // A caller may update an object twice from the same copy, whose version is then outdated.
+        let expected = object.version();
+        let actual = object::version(&old);
         if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
             let id = object.id().to_owned();
             return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
         }
+
         let name = object.name();
         if !name.is_empty()
             && self.working.by_name::<T>(name).is_some_and(|owner| owner.id() != object.id())
         {
-            return Err(StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() });
+            return Err(already_exists::<T>(name));
         }
+
         self.put(object, Some(&old));
         Ok(())
     }
@@ -124,8 +128,11 @@ impl Transaction {
     }
 
     fn require_existing<T: Stored>(&self, id: &str) -> Result<&Arc<Object>, StoreError> {
-        let not_found = || StoreError::NotFound { kind: T::NOUN, id: id.to_owned() };
-        self.working.0.table(T::KIND).get(id).ok_or_else(not_found)
+        self.working
+            .0
+            .table(T::KIND)
+            .get(id)
+            .ok_or_else(|| StoreError::NotFound { kind: T::NOUN, id: id.to_owned() })
     }
 
     fn base_version(&self, kind: Kind, id: &str) -> Option<u64> {
@@ -135,13 +142,16 @@ impl Transaction {
 
     /// Replaces `old` with `object` and returns the position of its undo record.
     fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> usize {
-        let (mut meta, id) = (self.meta, Id::from(object.id()));
+        let id = Id::from(object.id());
+        let mut meta = self.meta;
+
         // An object that the batch has removed and created again is replicated as an update.
         if let Some(old) = old.or_else(|| self.base.0.table(T::KIND).get(id).map(Arc::as_ref)) {
             meta.created_at = object::meta(old).and_then(|m| m.created_at);
             meta.created_index = object::meta(old).map_or(0, |m| m.created_index);
         }
         *object.meta_mut() = Some(meta);
+
         let object = self.working.0.share_spec(object.into_object(), old);
         let before = self.state_mut().put(Arc::clone(&object));
         self.record_undo((T::KIND, id), before, Some(object))
@@ -196,4 +206,8 @@ impl Transaction {
         }
         self.working
     }
+}
+
+fn already_exists<T: Stored>(name: &str) -> StoreError {
+    StoreError::AlreadyExists { kind: T::NOUN, name: name.to_owned() }
 }

@@ -30,20 +30,29 @@ const MAX_LISTED_MATCHES: usize = 5;
 
 /// Formats the IDs and names of the matches, including the state for nodes.
 fn format_matches<T: Stored>(matches: &[&T]) -> String {
-    let describe = |object: &&T| {
-        let node = (*object as &dyn Any).downcast_ref::<Node>().map(|node| {
-            let state = node.status.as_ref().map_or(NodeState::NodeUnknown, |s| s.state());
-            let state_name = state.as_str_name().trim_start_matches("NODE_").to_lowercase();
-            format!("{} is {state_name}", node.hostname())
-        });
-        let name = node.unwrap_or_else(|| object.name().to_owned());
-        if name.is_empty() { object.id().to_owned() } else { format!("{} ({name})", object.id()) }
-    };
-    let mut items: Vec<String> = matches.iter().take(MAX_LISTED_MATCHES).map(describe).collect();
+    let mut items: Vec<String> =
+        matches.iter().take(MAX_LISTED_MATCHES).map(|object| describe_match(*object)).collect();
     if matches.len() > MAX_LISTED_MATCHES {
         items.push("…".to_owned());
     }
     items.join(", ")
+}
+
+fn describe_match<T: Stored>(object: &T) -> String {
+    let name = match (object as &dyn Any).downcast_ref::<Node>() {
+        Some(node) => {
+            let state = node.status.as_ref().map_or(NodeState::NodeUnknown, |s| s.state());
+            let state_name = state.as_str_name().trim_start_matches("NODE_").to_lowercase();
+            format!("{} is {state_name}", node.hostname())
+        }
+        None => object.name().to_owned(),
+    };
+
+    if name.is_empty() { object.id().to_owned() } else { format!("{} ({name})", object.id()) }
+}
+
+fn not_found<T: Stored>(reference: &str) -> ResolveError {
+    ResolveError::NotFound { kind: T::NOUN, reference: reference.to_owned() }
 }
 
 fn downcast<T: Stored>(object: &Arc<Object>) -> Option<&T> {
@@ -112,21 +121,21 @@ impl View {
     /// A host that left and rejoined has multiple node entries. A shared hostname resolves to the only node that is not
     /// down, unless that node has a hostname conflict.
     pub fn resolve<'a, T: Stored>(&'a self, reference: &str) -> Result<&'a T, ResolveError> {
-        let not_found =
-            || ResolveError::NotFound { kind: T::NOUN, reference: reference.to_owned() };
         if reference.is_empty() {
-            return Err(not_found());
+            return Err(not_found::<T>(reference));
         }
         if let Some(object) = self.get(reference).or_else(|| self.by_name(reference)) {
             return Ok(object);
         }
+
         let mut matches = self.by_hostname::<T>(reference);
         if matches.is_empty() {
             matches =
                 self.0.table(T::KIND).by_prefix(reference).filter_map(downcast_live).collect();
         }
+
         match matches.as_slice() {
-            [] => Err(not_found()),
+            [] => Err(not_found::<T>(reference)),
             [object] => Ok(object),
             _ => Err(ResolveError::Ambiguous {
                 kind: T::NOUN,
@@ -143,14 +152,28 @@ impl View {
         if T::KIND != Node::KIND {
             return Vec::new();
         }
-        let nodes = self.0.table(T::KIND).iter().filter_map(|o| Some((o, Node::from_object(o)?)));
-        // A node that renames itself must not make another node's name ambiguous.
-        let is_impostor = |node: &Node| node.is_renamed() && node.has_hostname_conflict();
-        let matching = nodes.filter(|(_, node)| node.hostname() == hostname && !is_impostor(node));
-        let (down, up): (Vec<_>, Vec<_>) = matching.partition(|(_, node)| node.is_down());
-        let is_unique = matches!(up.as_slice(), [(_, node)] if !node.has_hostname_conflict());
-        let candidates = if is_unique { up } else { [up, down].concat() };
-        candidates.into_iter().filter_map(|(object, _)| downcast(object)).collect()
+
+        let mut up = Vec::new();
+        let mut down = Vec::new();
+        let mut is_contested = false;
+        for object in self.0.table(T::KIND).iter() {
+            let Some(node) = Node::from_object(object) else { continue };
+
+            // A node that renames itself must not make another node's name ambiguous.
+            if node.hostname() != hostname || (node.is_renamed() && node.has_hostname_conflict()) {
+                continue;
+            }
+
+            if node.is_down() {
+                down.push(object);
+            } else {
+                is_contested |= node.has_hostname_conflict();
+                up.push(object);
+            }
+        }
+
+        let candidates = if up.len() == 1 && !is_contested { up } else { [up, down].concat() };
+        candidates.into_iter().filter_map(downcast).collect()
     }
 
     fn lookup<'a, T: Stored>(
@@ -164,18 +187,14 @@ impl View {
     /// Returns the service's tasks, ordered by spec version and then by ID.
     pub fn tasks_by_service(&self, service_id: &str) -> impl Iterator<Item = &Task> {
         let service = Id::from(service_id);
-        let first = (service, 0);
-        self.lookup(
-            self.0
-                .indexes()
-                .tasks_by_spec_version
-                .range_while(first, move |(id, _)| *id == service),
-        )
+        let index = &self.0.indexes().tasks_by_spec_version;
+        self.lookup(index.range_while((service, 0), move |(id, _)| *id == service))
     }
 
     /// Returns the service's tasks that have another spec version than the service, without reading its other tasks.
     pub fn outdated_tasks<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
-        let (id, current) = (Id::from(service.id.as_str()), service.spec_version);
+        let id = Id::from(service.id.as_str());
+        let current = service.spec_version;
         let index = &self.0.indexes().tasks_by_spec_version;
         let older = index.range_while((id, 0), move |key| *key < (id, current));
         // An automatic rollback restores an earlier version.

@@ -31,10 +31,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Policy and status for writes on a full disk.
 #[derive(Debug, Default)]
 pub(super) struct FullDiskPolicy {
-    // Maximum wait per write, in milliseconds.
+    /// Maximum wait per write, in milliseconds.
     max_wait_ms: AtomicU64,
     waiting: AtomicBool,
-    // Set if the filesystem did not preallocate the requested space.
+    /// Set if the filesystem did not preallocate the requested space.
     preallocation_failed: AtomicBool,
 }
 
@@ -64,15 +64,16 @@ impl FullDiskPolicy {
         mut write: impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         let start = Instant::now();
-        let can_wait =
-            || start.elapsed() < Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
         loop {
             let result = with_reserved_space(path, &mut write);
-            let waiting = result.as_ref().is_err_and(is_full) && can_wait();
+            // The limit is read again each time, because `set_wait` can end the wait.
+            let max_wait = Duration::from_millis(self.max_wait_ms.load(Ordering::Acquire));
+            let waiting = result.as_ref().is_err_and(is_full) && start.elapsed() < max_wait;
             if self.waiting.swap(waiting, Ordering::AcqRel) != waiting {
                 tracing::warn!(path = %path.display(), waiting,
                     "raft log write is waiting for disk space");
             }
+
             if !waiting {
                 return result;
             }
@@ -84,7 +85,7 @@ impl FullDiskPolicy {
 #[derive(Debug)]
 pub(super) struct PreallocatedFile {
     backend: FileBackend,
-    // Second handle to the same file.
+    /// Second handle to the same file.
     file: File,
     path: PathBuf,
     full_disk: Arc<FullDiskPolicy>,
@@ -108,6 +109,7 @@ impl PreallocatedFile {
         let allocated = allocated_bytes(&self.path);
         let target = PREALLOCATE_BYTES.min(space.total_bytes / PREALLOCATE_DIVISOR);
         let mut target = target.min(previous_bytes.max(allocated + space.free_bytes / 2));
+
         while target > allocated_bytes(&self.path) {
             match fallocate(&self.file, FallocateFlags::KEEP_SIZE, 0, target) {
                 Err(Errno::NOSPC | Errno::DQUOT) => target /= 2,
@@ -115,6 +117,7 @@ impl PreallocatedFile {
                 _ => break,
             }
         }
+
         let failed = target > allocated_bytes(&self.path);
         self.full_disk.preallocation_failed.store(failed, Ordering::Release);
     }
@@ -139,6 +142,7 @@ impl StorageBackend for PreallocatedFile {
         if self.backend.len()? == len {
             return Ok(());
         }
+
         let previous_bytes = allocated_bytes(&self.path);
         self.full_disk.retry_write(&self.path, || self.backend.set_len(len))?;
         // Truncation releases the space beyond the end of the file.

@@ -86,7 +86,9 @@ impl VolatileFile {
         let mut state = self.state();
         let State { durable, pending, .. } = &mut *state;
         let count = count_synced(pending, pending.len());
-        pending.drain(..count).for_each(|op| op.apply(durable));
+        for op in pending.drain(..count) {
+            op.apply(durable);
+        }
     }
 
     /// Causes all further operations to fail.
@@ -98,12 +100,16 @@ impl VolatileFile {
     pub(crate) fn crash_image(&self, rng: &mut StdRng) -> Vec<u8> {
         let state = self.state();
         let mut image = state.durable.clone();
+
         let crash_point = rng.random_range(0..=state.pending.len());
         let synced_count = count_synced(&state.pending, crash_point);
-        state.pending[..synced_count].iter().for_each(|op| op.apply(&mut image));
+        for op in &state.pending[..synced_count] {
+            op.apply(&mut image);
+        }
         for op in &state.pending[synced_count..crash_point] {
             op.apply_randomly(&mut image, rng);
         }
+
         image
     }
 

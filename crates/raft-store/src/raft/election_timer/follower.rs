@@ -44,7 +44,8 @@ impl FollowerTimer {
         if let Some(requested) = election_timeout {
             self.election_timeout = self.timeouts.clamp_election_timeout(requested);
         }
-        (self.has_leader, self.election_attempts) = (true, 0);
+        self.has_leader = true;
+        self.election_attempts = 0;
         self.restart(now);
     }
 
@@ -63,11 +64,12 @@ impl FollowerTimer {
     pub(super) fn advance(&mut self, now: Instant, jitter: impl FnOnce() -> f64) -> bool {
         self.elapsed += self.active_time(now);
         self.last_tick = now;
+
         let is_expired = self.elapsed >= self.current_timeout();
         if is_expired {
             self.clear_leader(now);
-            (self.election_attempts, self.jitter) =
-                (self.election_attempts.saturating_add(1), jitter());
+            self.election_attempts = self.election_attempts.saturating_add(1);
+            self.jitter = jitter();
         }
         is_expired
     }

@@ -36,12 +36,14 @@ impl LeaderTimer {
             self.max_latency = [Duration::ZERO, self.max_latency[0]];
             self.window_start = now;
         }
+
         let ack_age = ack_age.unwrap_or_else(|| self.current_ack_age(now));
         // The age grows until an acknowledgment arrives. A gap above the maximum timeout is an outage and is not
         // recorded as latency.
         if ack_age < self.ack_age && self.ack_age <= self.timeouts.max_timeout() {
             self.max_latency[0] = self.max_latency[0].max(self.ack_age);
         }
+
         self.ack_age = ack_age;
         self.last_tick = now;
     }

@@ -53,7 +53,8 @@ impl Timeouts {
 
     /// Returns the delay before the next election after `attempts` failed elections.
     pub(crate) fn election_backoff(&self, attempts: u32, jitter: f64) -> Duration {
-        let (min, max) = (self.election_range.0 / 4, self.election_range.1 / 2);
+        let min = self.election_range.0 / 4;
+        let max = self.election_range.1 / 2;
         let first = min + max.saturating_sub(min).mul_f64(jitter);
         Backoff::new(first, first * MAX_BACKOFF_FACTOR).delay(attempts)
     }

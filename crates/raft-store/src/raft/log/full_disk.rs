@@ -15,9 +15,14 @@ impl Log {
     /// that can still be written. In that case, space must remain for votes and the purge marker.
     pub(crate) fn has_capacity(&self, writable_bytes: Option<u64>) -> bool {
         let Ok(backend) = self.0.backend() else { return true };
-        let free_bytes = writable_bytes.filter(|_| backend.preallocation_failed()).unwrap_or(0);
-        let entries_fit = || fits(self.bytes_after(None), backend.allocated_bytes(), free_bytes);
-        !backend.is_waiting_for_space() && (writable_bytes.is_none() || entries_fit())
+        if backend.is_waiting_for_space() {
+            return false;
+        }
+        let Some(writable_bytes) = writable_bytes else { return true };
+
+        // Without preallocation, the remaining free space is all that the log can grow into.
+        let free_bytes = if backend.preallocation_failed() { writable_bytes } else { 0 };
+        fits(self.bytes_after(None), backend.allocated_bytes(), free_bytes)
     }
 
     /// Returns the total entry size in bytes to retain while the disk is full.

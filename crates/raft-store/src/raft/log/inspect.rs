@@ -18,8 +18,12 @@ pub(crate) struct LogPositions {
 impl Log {
     pub(crate) fn positions(&self) -> LogPositions {
         let tail = self.0.tail();
-        let (vote, last_log_id) = (tail.vote, tail.last_log_id);
-        LogPositions { vote, last_log_id, purged: tail.purged, committed: tail.committed }
+        LogPositions {
+            vote: tail.vote,
+            last_log_id: tail.last_log_id,
+            purged: tail.purged,
+            committed: tail.committed,
+        }
     }
 
     /// Returns the log ID and content digest of each cached entry starting at `index`.

@@ -2,11 +2,12 @@
 
 use std::io;
 
+use super::change::Change;
 use super::{
     COMMITTED_RECORD, IDENTITY_RECORD, PURGED_RECORD, SCAN_BATCH_BYTES, VOTE_RECORD,
     corruption_error, decode_entry, read_named,
 };
-use crate::disk::database::{LogBackend, WriteOp};
+use crate::disk::database::LogBackend;
 use crate::disk::seal::{RecordError, Sealer};
 use crate::raft::wire::{Identity, LogIdRecord, VoteRecord};
 use crate::raft::{Entry, Vote};
@@ -23,14 +24,16 @@ pub(crate) struct LogMetadata {
 
 /// Reads the named records. Blocking.
 pub(crate) fn read_metadata(backend: &dyn LogBackend, sealer: &Sealer) -> io::Result<LogMetadata> {
-    let read_index = |name| {
-        Ok::<_, io::Error>(read_named::<LogIdRecord>(backend, sealer, name)?.map_or(0, |p| p.index))
-    };
+    let identity = read_named(backend, sealer, IDENTITY_RECORD)?;
+    let vote = read_named::<VoteRecord>(backend, sealer, VOTE_RECORD)?;
+    let committed = read_named::<LogIdRecord>(backend, sealer, COMMITTED_RECORD)?;
+    let purged = read_named::<LogIdRecord>(backend, sealer, PURGED_RECORD)?;
+
     Ok(LogMetadata {
-        identity: read_named(backend, sealer, IDENTITY_RECORD)?,
-        term: read_named::<VoteRecord>(backend, sealer, VOTE_RECORD)?.map_or(0, |b| b.term),
-        commit_index: read_index(COMMITTED_RECORD)?,
-        purged_index: read_index(PURGED_RECORD)?,
+        identity,
+        term: vote.map_or(0, |vote| vote.term),
+        commit_index: committed.map_or(0, |log_id| log_id.index),
+        purged_index: purged.map_or(0, |log_id| log_id.index),
     })
 }
 
@@ -47,6 +50,7 @@ pub(crate) fn scan(
         if records.is_empty() {
             return Ok(());
         }
+
         for (index, record) in records {
             if index != next {
                 let reason = format!("log entries before {index} are missing");
@@ -65,14 +69,8 @@ pub(crate) fn initialize(
     identity: &Identity,
     vote: &Vote,
 ) -> io::Result<()> {
-    let put_named = |name: &'static str, plaintext: Vec<u8>| {
-        Ok::<_, io::Error>(WriteOp::PutNamed {
-            name,
-            record: sealer.seal(name.as_bytes(), &plaintext)?,
-        })
-    };
-    backend.commit(vec![
-        put_named(IDENTITY_RECORD, identity.encode_to_vec())?,
-        put_named(VOTE_RECORD, VoteRecord::from(vote).encode_to_vec())?,
-    ])
+    let identity = Change::PutNamed { name: IDENTITY_RECORD, plaintext: identity.encode_to_vec() };
+    let vote =
+        Change::PutNamed { name: VOTE_RECORD, plaintext: VoteRecord::from(vote).encode_to_vec() };
+    backend.commit(vec![identity.seal(sealer)?, vote.seal(sealer)?])
 }

@@ -10,7 +10,7 @@ pub(super) struct EntrySizes {
 }
 
 impl EntrySizes {
-    /// Creates an empty list for a log that starts at index `first`.
+    /// Creates an empty list for a log that starts at `first_index`.
     pub(super) fn starting_at(first_index: u64) -> Self {
         Self { first_index, sizes: VecDeque::new() }
     }

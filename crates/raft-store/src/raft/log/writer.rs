@@ -13,6 +13,7 @@ use super::change::Change;
 use super::{COMMITTED_RECORD, Shared, entry_context};
 use crate::disk::database::{LogBackend, WriteOp};
 use crate::disk::platform::Platform;
+use crate::error::report_fatal;
 use crate::raft::wire::{EntryRecord, LogIdRecord};
 use crate::raft::{Entry, Types};
 
@@ -47,7 +48,7 @@ impl Waiter {
 pub(super) struct Writer {
     shared: Weak<Shared>,
     backend: Arc<dyn LogBackend>,
-    // First write error. The disk state is unknown after a failure, so all later writes fail too.
+    /// First write error. The disk state is unknown after a failure, so all later writes fail too.
     failure: Option<(io::ErrorKind, String)>,
 }
 
@@ -76,11 +77,13 @@ impl Batch {
     /// Returns the total size of the records in bytes.
     #[cfg(feature = "simulation")]
     fn bytes(&self) -> usize {
-        let size = |write: &WriteOp| match write {
-            WriteOp::Put { record, .. } | WriteOp::PutNamed { record, .. } => record.len(),
-            WriteOp::TruncateFrom(_) | WriteOp::PurgeTo(_) => 0,
-        };
-        self.writes.iter().map(size).sum()
+        self.writes
+            .iter()
+            .map(|write| match write {
+                WriteOp::Put { record, .. } | WriteOp::PutNamed { record, .. } => record.len(),
+                WriteOp::TruncateFrom(_) | WriteOp::PurgeTo(_) => 0,
+            })
+            .sum()
     }
 }
 
@@ -115,11 +118,13 @@ impl Writer {
         while let Some(first) = queue.blocking_recv() {
             let mut batch = self.collect_batch(first, &mut queue);
             let result = self.write(&mut batch);
+
             match self.finish(batch, &result) {
                 None => {}
                 // The caller may have stopped waiting.
                 Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
                 Some(NextAction::Stop(done)) => {
+                    // Close the database before the caller continues, so that it can be reopened.
                     drop(self);
                     // The caller may have stopped waiting.
                     let _ = done.send(());
@@ -141,6 +146,7 @@ impl Writer {
             let allocated = disk.wait_for_space(batch.bytes()).await;
             let write_result = allocated.and_then(|()| self.write(&mut batch));
             let persisted = disk.persist().await;
+
             match self.finish(batch, &write_result.and(persisted)) {
                 None => {}
                 Some(NextAction::Reseal(from, done)) => drop(done.send(self.reseal(from))),
@@ -166,6 +172,7 @@ impl Writer {
                 Err(_) => break,
             }
         }
+
         batch.seal_error = seal_result.err();
         batch
     }
@@ -204,6 +211,7 @@ impl Writer {
         if let Some(error) = batch.seal_error.take() {
             return Err(error);
         }
+
         self.add_commit_index(batch)?;
         if batch.writes.is_empty() {
             Ok(())
@@ -218,9 +226,12 @@ impl Writer {
             Ok(()) => self.mark_durable(batch.last_index),
             Err(error) => self.fail(error),
         }
+
         for waiter in batch.waiters {
-            let copy = |e: &io::Error| io::Error::new(e.kind(), e.to_string());
-            waiter.notify(result.as_ref().copied().map_err(copy));
+            // `io::Error` cannot be cloned.
+            let copy =
+                result.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string()));
+            waiter.notify(copy);
         }
         batch.next_action
     }
@@ -230,13 +241,17 @@ impl Writer {
         let Some(shared) = self.shared.upgrade() else { return Ok(()) };
         let committed = {
             let mut tail = shared.tail();
-            std::mem::take(&mut tail.committed_dirty).then_some(tail.committed).flatten()
+            if !tail.committed_dirty {
+                return Ok(());
+            }
+            tail.committed_dirty = false;
+            tail.committed
         };
+
         if let Some(committed) = committed {
             let plaintext = LogIdRecord::from(&committed).encode_to_vec();
-            batch
-                .writes
-                .push(Change::PutNamed { name: COMMITTED_RECORD, plaintext }.seal(&shared.sealer)?);
+            let change = Change::PutNamed { name: COMMITTED_RECORD, plaintext };
+            batch.writes.push(change.seal(&shared.sealer)?);
         }
         Ok(())
     }
@@ -255,8 +270,13 @@ impl Writer {
         }
         let Some(shared) = self.shared.upgrade() else { return Err(super::closed_error()) };
         let (writes, next) = super::reseal_batch(&*self.backend, &shared.sealer, from)?;
-        let result = if writes.is_empty() { Ok(()) } else { self.backend.commit(writes) };
-        result.inspect_err(|error| self.fail(error))?;
+
+        if !writes.is_empty()
+            && let Err(error) = self.backend.commit(writes)
+        {
+            self.fail(&error);
+            return Err(error);
+        }
         Ok(next)
     }
 
@@ -264,13 +284,12 @@ impl Writer {
         if self.failure.is_some() {
             return;
         }
+
         self.failure = Some((error.kind(), error.to_string()));
         if let Some(shared) = self.shared.upgrade()
             && !shared.closing.load(Ordering::Acquire)
         {
-            shared.fatal_error.send_if_modified(|fatal| {
-                fatal.is_none() && fatal.replace(error.to_string()).is_none()
-            });
+            report_fatal(&shared.fatal_error, error);
         }
     }
 }

@@ -14,8 +14,10 @@ impl StoreBuilder<Types, Log, StateMachine, TempDir> for TestStoreBuilder {
         let dir = tempfile::tempdir().unwrap();
         let mut config = test_config(dir.path(), 1);
         config.backend = self.0;
-        let sinks = (Publisher::new(), PrecomputedCell::default());
-        let opened = open_storage(config, watch::Sender::new(None), sinks).await.unwrap();
+        let fatal = watch::Sender::new(None);
+        let opened = open_storage(config, fatal, Publisher::new(), PrecomputedCell::default())
+            .await
+            .unwrap();
         Ok((dir, opened.log, opened.state_machine))
     }
 }
