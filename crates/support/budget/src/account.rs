@@ -63,6 +63,33 @@ struct AccountState {
     work_slots: Option<Arc<Semaphore>>,
 }
 
+impl AccountState {
+    fn new(caller: &Caller, now: Instant) -> Self {
+        let Limits { cpu_percent, cpu_burst, .. } = caller.tier.limits();
+        Self {
+            caller: caller.clone(),
+            usage: Usage::default(),
+            response_bytes: Counter::default(),
+            cpu: cpu_percent.map(|percent| Mutex::new(CpuBucket::new(percent, cpu_burst, now))),
+            run_slots: Arc::new(Semaphore::new(MAX_RUNNABLE_TASKS)),
+            work_slots: cpu_percent.map(|_| Arc::new(Semaphore::new(MAX_WORK_SLOTS))),
+        }
+    }
+}
+
+impl AccountTable {
+    /// Removes the accounts that are indistinguishable from new ones.
+    fn sweep(&mut self, now: Instant) {
+        // An account with a partly used CPU bucket stays. Otherwise a caller that has used up its
+        // CPU time could disconnect and come back with a full bucket.
+        self.accounts.retain(|_, state| {
+            let is_in_use = Arc::strong_count(state) > 1;
+            is_in_use || state.cpu.as_ref().is_some_and(|cpu| !cpu.lock().is_full(now))
+        });
+        self.next_sweep_size = (self.accounts.len() * 2).max(MIN_SWEEP_SIZE);
+    }
+}
+
 impl Budgets {
     /// Runs API work on `runtimes`, and requests from other nodes on `main_runtime`.
     pub fn new(runtimes: &Runtimes, main_runtime: Handle) -> Self {
@@ -75,38 +102,27 @@ impl Budgets {
     }
 
     fn with_handles(handles: Handles) -> Self {
-        let (table, anonymous_usage, anonymous_http_usage, rejections) = Default::default();
         Self(Arc::new(Registry {
             handles,
-            table,
-            anonymous_usage,
-            anonymous_http_usage,
-            rejections,
+            table: Mutex::default(),
+            anonymous_usage: Usage::default(),
+            anonymous_http_usage: Usage::default(),
+            rejections: Rejections::default(),
         }))
     }
 
     /// Returns the account of `caller`, creating it if necessary.
     pub fn account(&self, caller: Caller) -> Account {
-        let (mut table, now) = (self.0.table.lock(), Instant::now());
+        let mut table = self.0.table.lock();
+        let now = Instant::now();
         if table.accounts.len() >= table.next_sweep_size {
-            // Keep accounts with a partly used CPU bucket, so that a caller cannot refill it by reconnecting.
-            let is_full = |cpu: &Mutex<CpuBucket>| cpu.lock().is_full(now);
-            table.accounts.retain(|_, state| {
-                Arc::strong_count(state) > 1 || !state.cpu.as_ref().is_none_or(is_full)
-            });
-            table.next_sweep_size = (table.accounts.len() * 2).max(MIN_SWEEP_SIZE);
+            table.sweep(now);
         }
-        let state = table.accounts.entry(caller).or_insert_with_key(|caller| {
-            let Limits { cpu_percent, cpu_burst, .. } = caller.tier.limits();
-            Arc::new(AccountState {
-                caller: caller.clone(),
-                usage: Usage::default(),
-                response_bytes: Counter::default(),
-                cpu: cpu_percent.map(|percent| Mutex::new(CpuBucket::new(percent, cpu_burst, now))),
-                run_slots: Arc::new(Semaphore::new(MAX_RUNNABLE_TASKS)),
-                work_slots: cpu_percent.map(|_| Arc::new(Semaphore::new(MAX_WORK_SLOTS))),
-            })
-        });
+
+        let state = table
+            .accounts
+            .entry(caller)
+            .or_insert_with_key(|caller| Arc::new(AccountState::new(caller, now)));
         Account { state: state.clone(), budgets: self.clone() }
     }
 
@@ -166,41 +182,44 @@ impl Account {
 
     /// Admits one request, which is counted until the reservation is dropped.
     pub(crate) fn admit(&self) -> Result<Reservation, Exceeded> {
-        let is_empty = |cpu: &Mutex<CpuBucket>| cpu.lock().is_empty(Instant::now());
         if self.caller().tier.rejects_when_over_cpu_budget()
-            && self.state.cpu.as_ref().is_some_and(is_empty)
+            && let Some(cpu) = &self.state.cpu
+            && cpu.lock().is_empty(Instant::now())
         {
             let percent = self.limits().cpu_percent.unwrap_or_default();
             let limit = format!("at most {percent}% of one CPU core; retry later");
             return Err(self.exceeded(Resource::Cpu, limit));
         }
+
         self.check_unread_responses()?;
+
         let max = self.limits().requests;
-        self.try_acquire(|usage| &usage.requests, 1, max, SHARED_REQUESTS).map_err(
-            |effective_max| {
-                self.exceeded(
-                    Resource::Requests,
-                    format!("at most {effective_max} concurrent requests"),
-                )
-            },
-        )
+        match self.try_acquire(|usage| &usage.requests, 1, max, SHARED_REQUESTS) {
+            Ok(reservation) => Ok(reservation),
+            Err(effective_max) => {
+                let limit = format!("at most {effective_max} concurrent requests");
+                Err(self.exceeded(Resource::Requests, limit))
+            }
+        }
     }
 
     /// Reserves `bytes` of request memory until the reservation is dropped. Fails if the caller's limit would be exceeded.
     pub fn reserve_request_bytes(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         let max = self.limits().request_bytes;
-        self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES).map_err(
-            |effective_max| {
+        match self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES) {
+            Ok(reservation) => Ok(reservation),
+            Err(effective_max) => {
                 let limit = format!("at most {effective_max} bytes for requests in progress");
-                self.exceeded(Resource::RequestBytes, limit)
-            },
-        )
+                Err(self.exceeded(Resource::RequestBytes, limit))
+            }
+        }
     }
 
     /// Counts a part of a response until the caller has read it. Fails only if earlier parts have used up the budget, so a
     /// single response can have any size.
     pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         self.check_unread_responses()?;
+
         self.state.response_bytes.fetch_add(bytes, Relaxed);
         let per_caller = self.state.response_bytes.clone();
         Ok(Reservation { _account: self.clone(), per_caller, shared: None, amount: bytes })
@@ -211,6 +230,7 @@ impl Account {
         if self.state.response_bytes.load(Relaxed) <= max {
             return Ok(());
         }
+
         let limit = format!("at most {max} bytes of unread responses");
         Err(self.exceeded(Resource::ResponseBytes, limit))
     }
@@ -230,10 +250,18 @@ impl Account {
             _ => None,
         };
         let per_caller = counter(&self.state.usage).clone();
-        let add = |counter: &Counter| counter.fetch_add(amount, Relaxed).saturating_add(amount);
-        let (used, used_by_all) = (add(&per_caller), shared.as_ref().map_or(0, add));
-        // Dropping the reservation undoes the additions.
+
+        // Add first and check afterwards. If the check fails, dropping the reservation undoes the
+        // additions.
+        let used = per_caller.fetch_add(amount, Relaxed).saturating_add(amount);
+        let used_by_all = match &shared {
+            Some(shared) => shared.fetch_add(amount, Relaxed).saturating_add(amount),
+            None => 0,
+        };
         let reservation = Reservation { _account: self.clone(), per_caller, shared, amount };
+
+        // If an attacker with many addresses uses up the tier's total, every other caller still
+        // gets the guaranteed minimum.
         let max = if used_by_all > shared_limit.total { shared_limit.guaranteed } else { max };
         if used <= max { Ok(reservation) } else { Err(max) }
     }

@@ -108,7 +108,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     /// Like [`ConnectionLimit::acquire`], with a custom limit for this key.
     pub fn acquire_up_to(&self, key: K, max_per_key: usize) -> Option<Permit<K>> {
         let mut active = self.active_permits.lock();
-        if active.by_key.get(&key).map_or(0, BTreeMap::len) >= max_per_key {
+        if active.count_of(&key) >= max_per_key {
             self.rejections.record(self.metric_label, Resource::Connections);
             active.evict_oldest(&key, Activity::is_idle)?;
         } else if active.count >= self.max {
@@ -116,6 +116,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
             let largest = active.largest_with_idle()?;
             active.evict_oldest(&largest, Activity::is_idle)?;
         }
+
         Some(self.issue_permit(&mut active, key))
     }
 
@@ -124,16 +125,16 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     /// connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
         let mut active = self.active_permits.lock();
-        let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
+        let key_count = active.count_of(&key);
         if active.count < self.max || key_count >= self.max_per_key {
             drop(active);
             return self.acquire(key);
         }
+
         self.rejections.record(self.metric_label, Resource::Connections);
-        let by_size = active.by_key.iter();
-        let largest = by_size
-            .max_by_key(|(_, connections)| (connections.len(), Reverse(connections.keys().next())));
-        let largest = largest?.0.clone();
+        let (largest, _) =
+            active.by_key.iter().max_by_key(|(_, connections)| eviction_rank(connections))?;
+        let largest = largest.clone();
         active.evict_oldest(&largest, |_| true)?;
         Some(self.issue_permit(&mut active, key))
     }
@@ -144,11 +145,16 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
         }
+
         let mut active = self.active_permits.lock();
-        let key_count = active.by_key.get(&key).map_or(0, BTreeMap::len);
+        let key_count = active.count_of(&key);
         let (largest, connections) =
             active.by_key.iter().max_by_key(|(_, connections)| connections.len())?;
-        let largest = (connections.len() > key_count + 1).then(|| largest.clone())?;
+        if connections.len() <= key_count + 1 {
+            return None;
+        }
+
+        let largest = largest.clone();
         active.evict_oldest(&largest, |_| true)?;
         Some(self.issue_permit(&mut active, key))
     }
@@ -158,6 +164,7 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
         }
+
         let mut active = self.active_permits.lock();
         // If the key has no connection, the limit is briefly exceeded by one.
         let _ = active.evict_oldest(&key, |_| true);
@@ -165,33 +172,42 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
     }
 
     fn issue_permit(&self, active: &mut ActivePermits<K>, key: K) -> Permit<K> {
-        let (id, activity) = (active.next_id, Activity::default());
+        let id = active.next_id;
         active.next_id += 1;
         active.count += 1;
+
+        let activity = Activity::default();
         active.by_key.entry(key.clone()).or_default().insert(id, activity.clone());
         Permit { active_permits: Arc::clone(&self.active_permits), key, id, activity }
     }
 }
 
+/// Ranks a key for eviction: by its number of connections, then by the age of its oldest one.
+fn eviction_rank(connections: &BTreeMap<u64, Activity>) -> (usize, Reverse<Option<u64>>) {
+    let oldest_id = connections.keys().next().copied();
+    (connections.len(), Reverse(oldest_id))
+}
+
 impl<K: Hash + Eq + Clone> ActivePermits<K> {
+    fn count_of(&self, key: &K) -> usize {
+        self.by_key.get(key).map_or(0, BTreeMap::len)
+    }
+
     /// Returns the key with the most connections among the keys with an idle connection.
     fn largest_with_idle(&self) -> Option<K> {
-        let has_idle =
-            |connections: &BTreeMap<u64, Activity>| connections.values().any(Activity::is_idle);
-        let candidates = self.by_key.iter().filter(|(_, connections)| has_idle(connections));
-        let largest = candidates.max_by_key(|(_, connections)| {
-            let oldest = connections.keys().next().copied();
-            (connections.len(), Reverse(oldest))
-        });
-        largest.map(|(key, _)| key.clone())
+        let (key, _) = self
+            .by_key
+            .iter()
+            .filter(|(_, connections)| connections.values().any(Activity::is_idle))
+            .max_by_key(|(_, connections)| eviction_rank(connections))?;
+        Some(key.clone())
     }
 
     /// Evicts the oldest evictable connection of `key`. Returns `None` if there is none.
     fn evict_oldest(&mut self, key: &K, can_evict: impl Fn(&Activity) -> bool) -> Option<()> {
-        let mut connections = self.by_key.get(key)?.iter();
-        let (id, activity) = connections.find(|(_, activity)| can_evict(activity))?;
+        let (&id, activity) =
+            self.by_key.get(key)?.iter().find(|(_, activity)| can_evict(activity))?;
         activity.evicted.cancel();
-        let id = *id;
         self.release(key, id);
         Some(())
     }

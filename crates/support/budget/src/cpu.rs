@@ -50,9 +50,13 @@ impl CpuBucket {
 
     /// Returns the delay to apply to work in progress, if any.
     pub fn throttle_delay(&self, now: Instant) -> Option<Duration> {
-        let excess = -self.balance_at(now) - THROTTLE_DEBT_SECS;
-        (excess > 0.0)
-            .then(|| Duration::from_secs_f64((excess / self.rate).min(MAX_THROTTLE_DELAY_SECS)))
+        let excess_debt = -self.balance_at(now) - THROTTLE_DEBT_SECS;
+        if excess_debt <= 0.0 {
+            return None;
+        }
+
+        let secs_to_repay = excess_debt / self.rate;
+        Some(Duration::from_secs_f64(secs_to_repay.min(MAX_THROTTLE_DELAY_SECS)))
     }
 }
 

@@ -57,8 +57,12 @@ impl Account {
             message_reservation: Mutex::default(),
             error: Mutex::default(),
         });
+
+        // The handler does work for the caller both when it is called and when its future is polled.
         let request = request.map(|body| RequestBody::new(body, admitted.clone()));
-        let response = self.scope(self.enter(|| Box::pin(handler(request)))).await;
+        let handling = self.enter(|| Box::pin(handler(request)));
+        let response = self.scope(handling).await;
+
         let error = admitted.error.lock().take();
         match error {
             // The handler would report the aborted body as a malformed request.

@@ -22,15 +22,10 @@ impl Runtimes {
     /// Starts 4 to 10 threads, depending on the number of cores. Idle blocking threads exit after `keep_alive`.
     pub fn start(keep_alive: Duration) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let start = |name: &str, threads: usize| {
-            let mut builder = Builder::new_multi_thread();
-            builder.worker_threads(threads).thread_name(name).thread_keep_alive(keep_alive);
-            builder.enable_all().build()
-        };
         Ok(Self {
-            admin: start("api-admin", cores.clamp(2, 4))?,
-            restricted: start("api-restricted", (cores / 2).clamp(1, 4))?,
-            anonymous: start("api-anonymous", (cores / 4).clamp(1, 2))?,
+            admin: start_pool("api-admin", cores.clamp(2, 4), keep_alive)?,
+            restricted: start_pool("api-restricted", (cores / 2).clamp(1, 4), keep_alive)?,
+            anonymous: start_pool("api-anonymous", (cores / 4).clamp(1, 2), keep_alive)?,
         })
     }
 
@@ -42,6 +37,15 @@ impl Runtimes {
             anonymous: self.anonymous.handle().clone(),
         }
     }
+}
+
+fn start_pool(name: &str, threads: usize, keep_alive: Duration) -> io::Result<Runtime> {
+    Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name(name)
+        .thread_keep_alive(keep_alive)
+        .enable_all()
+        .build()
 }
 
 /// A handle for each pool.
@@ -56,8 +60,12 @@ pub(crate) struct Handles {
 impl Handles {
     /// Maps every pool to one runtime.
     pub fn single(handle: Handle) -> Self {
-        let (admin, restricted, anonymous) = (handle.clone(), handle.clone(), handle.clone());
-        Self { cluster: handle, admin, restricted, anonymous }
+        Self {
+            admin: handle.clone(),
+            restricted: handle.clone(),
+            anonymous: handle.clone(),
+            cluster: handle,
+        }
     }
 
     pub fn get(&self, pool: Pool) -> &Handle {

@@ -91,7 +91,8 @@ impl Account {
 
     /// Runs `work` with this account as [`current`] and charges the CPU time to it.
     pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        let start_cpu_time = self.run_slots().map(|_| uncharged_cpu_time());
+        let is_cpu_limited = self.run_slots().is_some();
+        let start_cpu_time = is_cpu_limited.then(uncharged_cpu_time);
         let _scope = AccountGuard {
             account: self,
             outer_account: CURRENT.replace(Some(self.clone())),
@@ -104,33 +105,47 @@ impl Account {
     /// callers regardless of how many tasks each has. The slot is released while the future is pending.
     async fn run_fairly<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
         let Some(slots) = self.run_slots() else { return self.scope(future).await };
+
         loop {
             // The semaphore is never closed.
             let slot = slots.acquire().await;
             match self.throttle_delay() {
                 Some(delay) => tokio::time::sleep(delay).await,
-                None => suspend(true).await,
+                None => suspend(Resume::AfterOtherTasks).await,
             }
+
+            // Poll exactly once, so that the slot is not held while the future waits.
             let polled = poll_fn(|cx| Poll::Ready(self.enter(|| future.as_mut().poll(cx)))).await;
             drop(slot);
+
             match polled {
                 Poll::Ready(output) => return output,
                 // The future has registered this task's waker.
-                Poll::Pending => suspend(false).await,
+                Poll::Pending => suspend(Resume::WhenWoken).await,
             }
         }
     }
 }
 
-/// Returns `Pending` once. If `requeue` is set, the task moves to the end of the run queue. Otherwise it sleeps until
-/// its waker is called.
-async fn suspend(requeue: bool) {
-    let mut is_resumed = false;
+/// When a suspended task continues.
+#[derive(PartialEq)]
+enum Resume {
+    /// The task moves to the end of the run queue.
+    AfterOtherTasks,
+    /// The task sleeps until its waker is called.
+    WhenWoken,
+}
+
+/// Returns `Pending` once.
+async fn suspend(resume: Resume) {
+    let mut has_suspended = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut is_resumed, true) {
+        if has_suspended {
             return Poll::Ready(());
         }
-        if requeue {
+
+        has_suspended = true;
+        if resume == Resume::AfterOtherTasks {
             cx.waker().wake_by_ref();
         }
         Poll::Pending

@@ -68,6 +68,7 @@ pub fn identify_caller(
     let Some(leaf) = certificates.and_then(|chain| chain.first()) else {
         return Ok(Caller::Anonymous);
     };
+
     let subject = Subject::from_der(leaf)?;
     if subject.cluster_id != cluster_id {
         return Err(CaError::malformed(
@@ -75,6 +76,7 @@ pub fn identify_caller(
             format!("belongs to cluster {}, expected {cluster_id}", subject.cluster_id),
         ));
     }
+
     Ok(Caller::Node {
         node_id: subject.node_id,
         role: subject.role,
@@ -97,6 +99,7 @@ impl Subject {
         let (_, certificate) = X509Certificate::from_der(der)
             .map_err(|e| CaError::malformed("node certificate", e))?;
         let name = certificate.subject();
+
         let unit = attribute_value(name.iter_organizational_unit().next());
         let role = match unit.as_str() {
             MANAGER_OU => NodeRole::Manager,
@@ -106,6 +109,7 @@ impl Subject {
                 return Err(CaError::malformed("node certificate", reason));
             }
         };
+
         Ok(Self {
             node_id: common_name(name),
             role,
@@ -124,5 +128,5 @@ fn common_name(name: &X509Name<'_>) -> String {
 pub(crate) fn attribute_value(
     attribute: Option<&x509_parser::prelude::AttributeTypeAndValue<'_>>,
 ) -> String {
-    attribute.and_then(|a| a.as_str().ok()).unwrap_or_default().to_owned()
+    attribute.and_then(|attribute| attribute.as_str().ok()).unwrap_or_default().to_owned()
 }

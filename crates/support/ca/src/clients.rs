@@ -11,7 +11,7 @@ mod files;
 mod tests;
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -30,7 +30,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::CaError;
 use crate::caller::{ADMIN_OU, OPERATOR_OU, VIEWER_OU, attribute_value};
 use crate::digest::der_digest;
-use crate::identity::certified_key;
+use crate::identity::{certified_key, from_unix_secs};
 use crate::root::BACKDATE;
 use crate::trust::{provider, tls12_error};
 
@@ -67,29 +67,25 @@ impl ApiTls {
         key_pem: &str,
         find_client: Arc<FindClient>,
     ) -> Result<Self, CaError> {
-        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("API server certificate", e);
-        let certified = certified_key(certificate_pem, key_pem)?;
-        let leaf = certified.end_entity_cert().map_err(|e| malformed(&e))?;
-        let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| malformed(&e))?;
+        let certified_key = Arc::new(certified_key(certificate_pem, key_pem)?);
+        let leaf = certified_key.end_entity_cert().map_err(malformed_server_certificate)?;
+        let (_, parsed) = X509Certificate::from_der(leaf).map_err(malformed_server_certificate)?;
         let cluster_id = attribute_value(parsed.subject().iter_organization().next());
-        let to_time = |time: i64| UNIX_EPOCH + Duration::from_secs(time.try_into().unwrap_or(0));
-        let issued = to_time(parsed.validity().not_before.timestamp()) + BACKDATE;
-        let end = to_time(parsed.validity().not_after.timestamp());
-        let renew_at = issued + end.duration_since(issued).unwrap_or_default() / 2;
-        let (certified_key, provider) = (Arc::new(certified), provider());
-        let config = |is_mandatory| {
-            let (find_client, cluster_id) = (find_client.clone(), cluster_id.clone());
-            let verifier = ClientVerifier {
-                find_client,
-                cluster_id,
-                is_mandatory,
-                provider: provider.clone(),
-            };
-            server_config(verifier, certified_key.clone()).map_err(|e| malformed(&e))
-        };
-        let browser_config = Arc::new(browser::config(certified_key.clone())?);
-        let (config, optional_auth_config) = (config(true)?, config(false)?);
-        Ok(Self { config, optional_auth_config, browser_config, certified_key, renew_at })
+
+        let issued_at = from_unix_secs(parsed.validity().not_before.timestamp()) + BACKDATE;
+        let expires_at = from_unix_secs(parsed.validity().not_after.timestamp());
+        let lifetime = expires_at.duration_since(issued_at).unwrap_or_default();
+
+        let mandatory =
+            ClientVerifier { find_client, cluster_id, is_mandatory: true, provider: provider() };
+        let optional = ClientVerifier { is_mandatory: false, ..mandatory.clone() };
+        Ok(Self {
+            browser_config: Arc::new(browser::config(certified_key.clone())?),
+            config: server_config(mandatory, certified_key.clone())?,
+            optional_auth_config: server_config(optional, certified_key.clone())?,
+            certified_key,
+            renew_at: issued_at + lifetime / 2,
+        })
     }
 
     /// Returns a configuration that also accepts clients without a certificate. Invalid certificates are still rejected.
@@ -99,22 +95,29 @@ impl ApiTls {
     }
 }
 
+fn malformed_server_certificate(reason: impl ToString) -> CaError {
+    CaError::malformed("API server certificate", reason)
+}
+
 fn server_config(
     verifier: ClientVerifier,
     certified: Arc<CertifiedKey>,
-) -> Result<Arc<ServerConfig>, Error> {
+) -> Result<Arc<ServerConfig>, CaError> {
     let mut config = ServerConfig::builder_with_provider(verifier.provider.clone())
-        .with_protocol_versions(&[&TLS13])?
+        .with_protocol_versions(&[&TLS13])
+        .map_err(malformed_server_certificate)?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
+    config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+
     // Disable session resumption so that every connection presents its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    config.alpn_protocols = ALPN_PROTOCOLS.map(<[u8]>::to_vec).to_vec();
     Ok(Arc::new(config))
 }
 
 /// Accepts only client certificates on the managers' allow-list.
+#[derive(Clone)]
 struct ClientVerifier {
     find_client: Arc<FindClient>,
     cluster_id: String,
@@ -129,10 +132,12 @@ impl ClientVerifier {
         let Ok((_, parsed)) = X509Certificate::from_der(leaf) else {
             return CertificateError::BadEncoding;
         };
+
         let subject = parsed.subject();
         if attribute_value(subject.iter_organization().next()) != self.cluster_id {
             return CertificateError::UnknownIssuer;
         }
+
         match attribute_value(subject.iter_organizational_unit().next()).as_str() {
             ADMIN_OU | OPERATOR_OU | VIEWER_OU => CertificateError::Revoked,
             // A node certificate.
@@ -156,10 +161,13 @@ impl ClientCertVerifier for ClientVerifier {
         _intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let client =
-            (self.find_client)(&der_digest(leaf)).ok_or_else(|| self.rejection_reason(leaf))?;
-        let expires_at = client.expires_at.map_or(0, |expires_at| expires_at.seconds);
-        if i64::try_from(now.as_secs()).unwrap_or(i64::MAX) >= expires_at {
+        let Some(client) = (self.find_client)(&der_digest(leaf)) else {
+            return Err(self.rejection_reason(leaf).into());
+        };
+
+        let now_secs = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let expires_at_secs = client.expires_at.map_or(0, |expires_at| expires_at.seconds);
+        if now_secs >= expires_at_secs {
             return Err(CertificateError::Expired.into());
         }
         Ok(ClientCertVerified::assertion())

@@ -31,22 +31,32 @@ impl Connection {
     /// Performs the server side of the TLS handshake on `tcp`.
     pub async fn accept(credentials: &Credentials, tcp: TcpStream) -> Result<Self, CaError> {
         let acceptor = TlsAcceptor::from(credentials.server_tls()?);
-        let handshake = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await;
-        let stream = handshake
-            .map_err(|_| CaError::Handshake("timed out".into()))?
-            .map_err(|e| CaError::Handshake(e.to_string()))?;
-        let certificates = stream.get_ref().1.peer_certificates();
+        let stream = match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => return Err(CaError::Handshake(error.to_string())),
+            Err(_) => return Err(CaError::Handshake("timed out".into())),
+        };
+
+        let (_, session) = stream.get_ref();
+        let certificates = session.peer_certificates();
         let caller = identify_caller(certificates, &credentials.identity().cluster_id)?;
-        let chain = certificates.unwrap_or_default().iter().map(|c| c.clone().into_owned());
-        let registration = credentials.open_connections().register(caller.clone(), chain.collect());
+
+        // The chain is verified again if the trusted root CAs change while the connection is open.
+        let chain = certificates
+            .unwrap_or_default()
+            .iter()
+            .map(|certificate| certificate.clone().into_owned())
+            .collect();
+        let registration = credentials.open_connections().register(caller.clone(), chain);
         Ok(Self { stream, caller, registration })
     }
 
     /// Returns the error for reads and writes if the connection has been aborted locally.
     fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
-        let is_closed = self.registration.poll_closed(cx).is_ready();
-        is_closed
-            .then(|| io::Error::new(io::ErrorKind::ConnectionAborted, "caller access was revoked"))
+        if self.registration.poll_closed(cx).is_pending() {
+            return None;
+        }
+        Some(io::Error::new(io::ErrorKind::ConnectionAborted, "caller access was revoked"))
     }
 }
 
@@ -58,6 +68,8 @@ impl Connected for Connection {
     }
 }
 
+/// Implements `AsyncRead` and `AsyncWrite` through the stream in `$field`. Reads and writes first
+/// call the method `$poll_aborted`, and fail with its error if it returns one.
 macro_rules! delegate_io {
     ($type:ident, $field:tt $(, $poll_aborted:ident)?) => {
         impl AsyncRead for $type {

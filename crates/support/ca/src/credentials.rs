@@ -68,7 +68,9 @@ impl Credentials {
         let trust = identity.trust_store();
         let previous = self.identity.swap(Arc::new(identity));
         self.changes.send_replace(());
+
         if previous.trust_store().digests() != trust.digests() {
+            // Anonymous callers have no chain, so a change of the root CAs does not affect them.
             self.open_connections.close_matching(|_, chain| {
                 !chain.is_empty() && trust.verify_ignoring_time(chain).is_err()
             });
@@ -100,6 +102,7 @@ impl Credentials {
             .with_client_cert_verifier(verifier(&identity))
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.certified_key())));
         config.alpn_protocols = vec![b"h2".to_vec()];
+
         // Disable session resumption so that every connection presents its certificate.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
@@ -166,12 +169,17 @@ pub(crate) fn connect_lazily(
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .tcp_nodelay(true);
+
     let target: Arc<str> = addr.into();
     let connector = service_fn(move |_: Uri| {
-        let (target, name, tls) = (target.clone(), name.clone(), make_tls_config.clone());
+        let target = target.clone();
+        let name = name.clone();
+        let make_tls_config = make_tls_config.clone();
         async move {
-            let connected = timeout(CONNECT_TIMEOUT, connect(&target, name, tls())).await;
-            connected.unwrap_or_else(|_| Err(timeout_error())).map(TokioIo::new)
+            match timeout(CONNECT_TIMEOUT, connect(&target, name, make_tls_config())).await {
+                Ok(connected) => connected.map(TokioIo::new),
+                Err(_) => Err(timeout_error()),
+            }
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
@@ -191,6 +199,7 @@ async fn connect(
 ) -> io::Result<TlsStream<TcpStream>> {
     let mut config = tls.map_err(io::Error::other)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
+
     let tcp = TcpStream::connect(addr).await?;
     tcp.set_nodelay(true)?;
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await

@@ -21,8 +21,9 @@ pub(crate) fn bytes_digest(data: &[u8]) -> String {
 
 /// Returns the digest of the first certificate in `pem`.
 pub fn pem_digest(pem: &str) -> Result<String, CaError> {
-    let certificate = CertificateDer::from_pem_slice(pem.as_bytes());
-    certificate.map(|der| der_digest(&der)).map_err(|e| CaError::malformed("certificate", e))
+    let der = CertificateDer::from_pem_slice(pem.as_bytes())
+        .map_err(|e| CaError::malformed("certificate", e))?;
+    Ok(der_digest(&der))
 }
 
 /// Encodes 32 bytes as a base 36 number, zero-padded to 50 characters.
@@ -31,12 +32,13 @@ fn base36(bytes: &[u8]) -> String {
     let mut digits = vec![b'0'; DIGEST_LEN];
     for digit in digits.iter_mut().rev() {
         // Long division of the number by 36; the remainder is the next digit.
-        let remainder = number.iter_mut().fold(0u32, |carry, byte| {
-            let value = carry * 256 + u32::from(*byte);
-            // The quotient fits in a byte because `carry` is less than 36.
+        let mut remainder = 0u32;
+        for byte in &mut number {
+            let value = remainder * 256 + u32::from(*byte);
+            // The quotient fits in a byte because `remainder` is less than 36.
             *byte = (value / 36) as u8;
-            value % 36
-        });
+            remainder = value % 36;
+        }
         *digit = b"0123456789abcdefghijklmnopqrstuvwxyz"[remainder as usize];
     }
     String::from_utf8_lossy(&digits).into_owned()

@@ -78,9 +78,8 @@ impl Identity {
             certified.end_entity_cert().map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
         let subject = Subject::from_der(leaf)?;
         let trust = TrustStore::from_pem(&root_pem)?;
-        let to_time =
-            |seconds: i64| UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0));
-        let not_before = to_time(subject.not_before);
+
+        let not_before = from_unix_secs(subject.not_before);
         Ok(Self {
             node_id: subject.node_id,
             role: subject.role,
@@ -89,7 +88,7 @@ impl Identity {
             key_pem,
             root_pem,
             not_before,
-            not_after: to_time(subject.not_after),
+            not_after: from_unix_secs(subject.not_after),
             received_at: not_before + BACKDATE,
             certified_key: Arc::new(certified),
             trust_store: Arc::new(trust),
@@ -112,15 +111,17 @@ impl Identity {
     /// Validates a renewed identity and returns it. `next` must have the same node and cluster IDs and be signed by a
     /// trusted root CA.
     pub fn validate_renewal(&self, next: Identity) -> Result<Identity, CaError> {
-        if (&next.node_id, &next.cluster_id) != (&self.node_id, &self.cluster_id) {
+        if next.node_id != self.node_id || next.cluster_id != self.cluster_id {
             let message = format!(
                 "issued for node {} of swarm {}, but this is node {} of swarm {}",
                 next.node_id, next.cluster_id, self.node_id, self.cluster_id
             );
             return Err(CaError::malformed(CERTIFICATE_CONTEXT, message));
         }
-        let untrusted = |e| CaError::malformed(CERTIFICATE_CONTEXT, e);
-        next.trust_store.verify_ignoring_time(&next.certified_key.cert).map_err(untrusted)?;
+
+        next.trust_store
+            .verify_ignoring_time(&next.certified_key.cert)
+            .map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
         Ok(next)
     }
 
@@ -132,9 +133,11 @@ impl Identity {
     /// Returns the local time at which `fraction` of the certificate's lifetime has elapsed.
     pub fn renewal_time(&self, fraction: f64) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
+
         // After a load, the time of receipt is the file's modification time, which moves forward if the file is copied.
         // Clamp it so that renewal is not postponed.
-        self.received_at.min(self.issued_at() + MAX_SKEW) + lifetime.mul_f64(fraction)
+        let received_at = self.received_at.min(self.issued_at() + MAX_SKEW);
+        received_at + lifetime.mul_f64(fraction)
     }
 
     /// Returns whether the certificate has expired at `local_time`, corrected for clock offset.
@@ -195,48 +198,36 @@ impl Identity {
     }
 
     fn read_from(dir: &Path, keys: &[WrapKey]) -> Result<Option<StoredIdentity>, CaError> {
-        let read = |name: &str| {
-            let path = dir.join(name);
-            fs::read_to_string(&path).map_err(|source| CaError::File { path, source })
+        let node_path = dir.join(NODE_FILE);
+        let node_pem = match fs::read_to_string(&node_path) {
+            Ok(text) => Zeroizing::new(text),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(file_error(&node_path, error)),
         };
-        let node_pem = match read(NODE_FILE).map(Zeroizing::new) {
-            Err(CaError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-                return Ok(None);
-            }
-            other => other?,
+        let Some((stored_key, certificate)) = node_pem.split_once(CERTIFICATE_START) else {
+            return Err(CaError::malformed("node identity", "expected a key and a certificate"));
         };
-        let malformed = || CaError::malformed("node identity", "expected a key and a certificate");
-        let (key, certificate) = node_pem.split_once(CERTIFICATE_START).ok_or_else(malformed)?;
-        let certificate = format!("{CERTIFICATE_START}{certificate}");
-        let root = read(ROOT_FILE)?;
-        let path = dir.join(NODE_FILE);
-        let modified = fs::metadata(&path).and_then(|m| m.modified());
-        let modified = modified.map_err(|source| CaError::File { path, source })?;
-        let unlocked_identity = |key: Zeroizing<String>| {
-            let identity = Self::new(certificate.clone(), key, root.clone())?;
-            Ok(Some(StoredIdentity::Unlocked(Box::new(identity.with_received_at(modified)))))
+        let certificate_pem = format!("{CERTIFICATE_START}{certificate}");
+
+        let root_path = dir.join(ROOT_FILE);
+        let root_pem = fs::read_to_string(&root_path).map_err(|e| file_error(&root_path, e))?;
+
+        let received_at = fs::metadata(&node_path)
+            .and_then(|metadata| metadata.modified())
+            .map_err(|e| file_error(&node_path, e))?;
+
+        let Some(key_pem) = unlock_key(stored_key, keys)? else {
+            let subject = CertificateSubject::from_pem(&certificate_pem)?;
+            return Ok(Some(StoredIdentity::Locked(subject)));
         };
-        let Some(wrapped) = decode_locked_key(key) else {
-            return unlocked_identity(Zeroizing::new(key.to_owned()));
-        };
-        let wrapped = wrapped?;
-        let opened = keys.iter().find_map(|k| k.unwrap_secret(KEY_WRAP_CONTEXT, &wrapped).ok());
-        let Some(key) = opened else {
-            return CertificateSubject::from_pem(&certificate)
-                .map(|subject| Some(StoredIdentity::Locked(subject)));
-        };
-        let malformed = |e| CaError::malformed("node key", e);
-        unlocked_identity(Zeroizing::new(String::from_utf8(key.to_vec()).map_err(malformed)?))
+        let identity = Self::new(certificate_pem, key_pem, root_pem)?.with_received_at(received_at);
+        Ok(Some(StoredIdentity::Unlocked(Box::new(identity))))
     }
 
     /// Saves only the trusted root CAs. The certificate file is not touched, because its modification time records when
     /// the certificate was received.
     pub fn save_roots(&self, dir: &Path) -> Result<(), CaError> {
-        let path = dir.join(ROOT_FILE);
-        match swarm_disk::write_atomic(&path, 0o644, self.root_pem.as_bytes()) {
-            Ok(_) => Ok(()),
-            Err(source) => Err(CaError::File { path, source }),
-        }
+        write_file(&dir.join(ROOT_FILE), 0o644, &self.root_pem)
     }
 
     /// Saves the identity to `dir`. The root CA file is written first, because the identity exists only once the node file does.
@@ -246,23 +237,19 @@ impl Identity {
 
     /// Like [`Self::save`], but wraps the private key with `key` if specified.
     pub fn save_locked(&self, dir: &Path, key: Option<&WrapKey>) -> Result<(), CaError> {
-        let file_error = |path: &Path, source| CaError::File { path: path.to_owned(), source };
         fs::create_dir_all(dir).map_err(|e| file_error(dir, e))?;
-        let key = match key {
-            Some(key) => Zeroizing::new(encode_locked_key(
-                &key.wrap(KEY_WRAP_CONTEXT, self.key_pem.as_bytes())?,
-            )),
+
+        let stored_key = match key {
+            Some(key) => {
+                let wrapped = key.wrap(KEY_WRAP_CONTEXT, self.key_pem.as_bytes())?;
+                Zeroizing::new(encode_locked_key(&wrapped))
+            }
             None => self.key_pem.clone(),
         };
-        let node_pem = Zeroizing::new(format!("{}{}", *key, self.certificate_pem));
-        for (name, text, mode) in
-            [(ROOT_FILE, self.root_pem.as_str(), 0o644), (NODE_FILE, node_pem.as_str(), 0o600)]
-        {
-            let path = dir.join(name);
-            swarm_disk::write_atomic(&path, mode, text.as_bytes())
-                .map_err(|e| file_error(&path, e))?;
-        }
-        Ok(())
+        let node_pem = Zeroizing::new(format!("{}{}", *stored_key, self.certificate_pem));
+
+        self.save_roots(dir)?;
+        write_file(&dir.join(NODE_FILE), 0o600, &node_pem)
     }
 }
 
@@ -297,28 +284,56 @@ impl CertificateSubject {
     }
 }
 
+fn write_file(path: &Path, mode: u32, text: &str) -> Result<(), CaError> {
+    swarm_disk::write_atomic(path, mode, text.as_bytes()).map_err(|e| file_error(path, e))?;
+    Ok(())
+}
+
+fn file_error(path: &Path, source: io::Error) -> CaError {
+    CaError::File { path: path.to_owned(), source }
+}
+
+/// Converts a time in a certificate. Times before the Unix epoch become the epoch.
+pub(crate) fn from_unix_secs(seconds: i64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(seconds.try_into().unwrap_or(0))
+}
+
 /// Encodes a wrapped key as a PEM-like block that replaces the plaintext key.
 fn encode_locked_key(wrapped: &[u8]) -> String {
     format!("{LOCKED_START}\n{}\n{LOCKED_END}\n", STANDARD_NO_PAD.encode(wrapped))
 }
 
-/// Decodes the wrapped key in `text`. Returns `None` if the key is not wrapped.
-fn decode_locked_key(text: &str) -> Option<Result<Vec<u8>, CaError>> {
-    let (_, rest) = text.split_once(LOCKED_START)?;
-    let body = rest.split_once(LOCKED_END).map_or(rest, |(body, _)| body);
-    let decoded = STANDARD_NO_PAD.decode(body.trim());
-    Some(decoded.map_err(|e| CaError::malformed("locked node key", e)))
+/// Returns the private key in `stored_key` as PEM, or `None` if it is wrapped and none of `keys`
+/// can unwrap it.
+fn unlock_key(stored_key: &str, keys: &[WrapKey]) -> Result<Option<Zeroizing<String>>, CaError> {
+    let Some((_, block)) = stored_key.split_once(LOCKED_START) else {
+        return Ok(Some(Zeroizing::new(stored_key.to_owned())));
+    };
+    let body = block.split_once(LOCKED_END).map_or(block, |(body, _)| body);
+    let wrapped = STANDARD_NO_PAD
+        .decode(body.trim())
+        .map_err(|e| CaError::malformed("locked node key", e))?;
+
+    for key in keys {
+        if let Ok(plaintext) = key.unwrap_secret(KEY_WRAP_CONTEXT, &wrapped) {
+            let key_pem = String::from_utf8(plaintext.to_vec())
+                .map_err(|e| CaError::malformed("node key", e))?;
+            return Ok(Some(Zeroizing::new(key_pem)));
+        }
+    }
+    Ok(None)
 }
 
 /// Parses a certificate chain and key for TLS. The decoded key is zeroized after use.
 pub(crate) fn certified_key(certificate_pem: &str, key_pem: &str) -> Result<CertifiedKey, CaError> {
     let chain = parse_chain(certificate_pem)?;
-    let der = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
+
     // Discard the parser error because it could contain key material.
-    let der =
-        der.map_err(|_| CaError::malformed("node key", "expected a PEM-encoded private key"))?;
-    let der = Zeroizing::new(der);
+    let der = PrivateKeyDer::from_pem_slice(key_pem.as_bytes())
+        .map(Zeroizing::new)
+        .map_err(|_| CaError::malformed("node key", "expected a PEM-encoded private key"))?;
     let key = any_supported_type(&der).map_err(|e| CaError::malformed("node key", e))?;
+
     let certified = CertifiedKey::new(chain, key);
     certified.keys_match().map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
     Ok(certified)

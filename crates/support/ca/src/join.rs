@@ -21,12 +21,11 @@ use crate::{CaError, JoinToken, Root};
 pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> {
     let verifier = Arc::new(InsecureVerifier(provider()));
     let channel = connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))?;
-    let unreachable = |status: tonic::Status| CaError::Unreachable {
-        addr: addr.to_owned(),
-        reason: root_cause(&status),
-    };
     let response =
-        NodeCaClient::new(channel).get_root_ca(GetRootCaRequest {}).await.map_err(unreachable)?;
+        NodeCaClient::new(channel).get_root_ca(GetRootCaRequest {}).await.map_err(|status| {
+            CaError::Unreachable { addr: addr.to_owned(), reason: root_cause(&status) }
+        })?;
+
     let mut roots = Root::from_pem_bundle(&response.into_inner().certificate_pem)?;
     match roots.iter().position(|root| root.digest() == token.root_digest()) {
         Some(index) => Ok(roots.swap_remove(index)),
@@ -41,6 +40,7 @@ pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> 
 /// Creates a channel without a client certificate to a manager that is verified against `root`.
 pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaError> {
     let trust = Arc::new(TrustStore::from_pem(root.certificate_pem())?);
+
     // Tolerate a local clock that is ahead of the managers' by up to `MAX_SKEW`. Backdated certificates already cover a
     // clock that is behind.
     let max_offset = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
@@ -50,11 +50,13 @@ pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaErr
 
 /// Returns the root cause of `status`, such as "connection refused" instead of "transport error".
 fn root_cause(status: &tonic::Status) -> String {
-    let mut cause: &dyn std::error::Error = status;
+    let Some(mut cause) = std::error::Error::source(status) else {
+        return status.message().to_owned();
+    };
     while let Some(next) = cause.source() {
         cause = next;
     }
-    if std::ptr::addr_eq(cause, status) { status.message().to_owned() } else { cause.to_string() }
+    cause.to_string()
 }
 
 /// Accepts any server certificate. Used only to fetch a root CA, which is then verified by digest.

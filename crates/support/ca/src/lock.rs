@@ -28,9 +28,9 @@ pub struct ParseKeyError {
 
 fn random_bytes() -> Result<[u8; KEY_LEN], CaError> {
     let mut key = [0; KEY_LEN];
-    let failed =
-        |_| CaError::malformed("key", "failed to read from the system random number generator");
-    rand::fill(&mut key).map_err(failed)?;
+    rand::fill(&mut key).map_err(|_| {
+        CaError::malformed("key", "failed to read from the system random number generator")
+    })?;
     Ok(key)
 }
 
@@ -142,12 +142,12 @@ impl WrapKey {
 
     /// Encrypts `plaintext`. `context` identifies the kind of secret and must match when decrypting.
     pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
-        let failed = |_| CaError::malformed("secret", "encryption failed");
         let salt = random_bytes()?;
-        let key = self.derive_key(&salt).map_err(|_| failed(WrongKey))?;
+        let key = self.derive_key(&salt).map_err(|_| encryption_failed())?;
+
         let mut body = plaintext.to_vec();
         key.seal_in_place_append_tag(nonce(), Aad::from(context.as_bytes()), &mut body)
-            .map_err(|_| failed(WrongKey))?;
+            .map_err(|_| encryption_failed())?;
         Ok([&salt[..], &body].concat())
     }
 
@@ -158,11 +158,15 @@ impl WrapKey {
         wrapped: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, WrongKey> {
         let (salt, body) = wrapped.split_first_chunk::<SALT_LEN>().ok_or(WrongKey)?;
-        let mut body = Zeroizing::new(body.to_vec());
         let key = self.derive_key(salt)?;
-        let plaintext = key.open_in_place(nonce(), Aad::from(context.as_bytes()), &mut body);
-        let length = plaintext.map_err(|_| WrongKey)?.len();
-        body.truncate(length);
+
+        // Decryption leaves the plaintext at the start of the buffer, followed by the tag.
+        let mut body = Zeroizing::new(body.to_vec());
+        let plaintext_len = key
+            .open_in_place(nonce(), Aad::from(context.as_bytes()), &mut body)
+            .map_err(|_| WrongKey)?
+            .len();
+        body.truncate(plaintext_len);
         Ok(body)
     }
 
@@ -171,6 +175,10 @@ impl WrapKey {
         let okm = secret.expand(&[b"swarm wrapped secret"], &AES_256_GCM).map_err(|_| WrongKey)?;
         Ok(LessSafeKey::new(UnboundKey::from(okm)))
     }
+}
+
+fn encryption_failed() -> CaError {
+    CaError::malformed("secret", "encryption failed")
 }
 
 /// Returns a constant nonce. This is safe because each salt derives a different key, which is used only once.

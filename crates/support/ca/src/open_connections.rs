@@ -43,12 +43,13 @@ impl OpenConnections {
     /// Registers a connection.
     pub fn register(&self, caller: Caller, chain: Vec<CertificateDer<'static>>) -> OpenConnection {
         let cancel = CancellationToken::new();
-        let id = self.with_locked(|open| {
-            open.next_id += 1;
-            let entry = Entry { caller, chain, cancel: cancel.clone() };
-            open.connections.insert(open.next_id, entry);
-            open.next_id
-        });
+
+        let mut open = self.0.lock();
+        open.next_id += 1;
+        let id = open.next_id;
+        open.connections.insert(id, Entry { caller, chain, cancel: cancel.clone() });
+        drop(open);
+
         OpenConnection { registry: self.clone(), id, cancel: Box::pin(cancel.cancelled_owned()) }
     }
 
@@ -57,23 +58,22 @@ impl OpenConnections {
         &self,
         should_close: impl Fn(&Caller, &[CertificateDer<'static>]) -> bool,
     ) -> usize {
-        self.with_locked(|open| {
-            let all = open.connections.values();
-            let matching = all.filter(|entry| should_close(&entry.caller, &entry.chain));
-            matching.map(|entry| entry.cancel.cancel()).count()
-        })
+        let open = self.0.lock();
+        let mut closed = 0;
+        for entry in open.connections.values() {
+            if should_close(&entry.caller, &entry.chain) {
+                entry.cancel.cancel();
+                closed += 1;
+            }
+        }
+        closed
     }
 
     /// Returns a receiver that is notified whenever a connection from the node closes.
     pub fn watch_disconnects(&self, node_id: &str) -> watch::Receiver<()> {
-        self.with_locked(|open| {
-            open.disconnects.retain(|_, sender| !sender.is_closed());
-            open.disconnects.entry(node_id.to_owned()).or_default().subscribe()
-        })
-    }
-
-    fn with_locked<T>(&self, f: impl FnOnce(&mut Connections) -> T) -> T {
-        f(&mut self.0.lock())
+        let mut open = self.0.lock();
+        open.disconnects.retain(|_, sender| !sender.is_closed());
+        open.disconnects.entry(node_id.to_owned()).or_default().subscribe()
     }
 }
 
@@ -86,14 +86,13 @@ impl OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
-        self.registry.with_locked(|open| {
-            if let Some(Entry { caller: Caller::Node { node_id, .. }, .. }) =
-                open.connections.remove(&self.id)
-                && let Some(disconnects) = open.disconnects.get(&node_id)
-            {
-                disconnects.send_replace(());
-            }
-        });
+        let mut open = self.registry.0.lock();
+        if let Some(entry) = open.connections.remove(&self.id)
+            && let Caller::Node { node_id, .. } = &entry.caller
+            && let Some(disconnects) = open.disconnects.get(node_id)
+        {
+            disconnects.send_replace(());
+        }
     }
 }
 

@@ -29,6 +29,7 @@ pub fn prove(identity: &Identity, csr_der: &[u8]) -> Result<Vec<u8>, CaError> {
     let key =
         KeyPair::from_pem(&identity.key_pem).map_err(|e| CaError::malformed("node key", e))?;
     let key = Zeroizing::new(key);
+
     let message = signed_message(&identity.cluster_id, csr_der);
     key.sign(&message).map_err(|e| CaError::malformed("proof of the node key", e))
 }
@@ -44,24 +45,28 @@ pub fn check(
     cluster_id: &str,
 ) -> Result<RecoveryClaim, CaError> {
     let chain = parse_chain(chain_pem)?;
-    let invalid = |e: &dyn std::fmt::Display| CaError::malformed("expired certificate", e);
-    TrustStore::from_pem(roots_pem)?.verify_ignoring_time(&chain).map_err(|e| invalid(&e))?;
-    let leaf = chain.first().ok_or_else(|| invalid(&"no certificate found"))?;
+    TrustStore::from_pem(roots_pem)?.verify_ignoring_time(&chain).map_err(invalid_certificate)?;
+
+    let leaf = chain.first().ok_or_else(|| invalid_certificate("no certificate found"))?;
     let subject = Subject::from_der(leaf)?;
     if subject.cluster_id != cluster_id {
-        return Err(invalid(&format!(
-            "belongs to swarm {}, expected {cluster_id}",
-            subject.cluster_id
-        )));
+        let reason = format!("belongs to swarm {}, expected {cluster_id}", subject.cluster_id);
+        return Err(invalid_certificate(reason));
     }
-    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| invalid(&e))?;
+
+    let (_, parsed) = X509Certificate::from_der(leaf).map_err(invalid_certificate)?;
     let key = UnparsedPublicKey::new(
         &ECDSA_P256_SHA256_ASN1,
         parsed.public_key().subject_public_key.data.as_ref(),
     );
     key.verify(&signed_message(cluster_id, csr_der), signature)
-        .map_err(|_| invalid(&"the request is not signed with the certificate's key"))?;
+        .map_err(|_| invalid_certificate("the request is not signed with the certificate's key"))?;
+
     Ok(RecoveryClaim { node_id: subject.node_id, not_before: subject.not_before })
+}
+
+fn invalid_certificate(reason: impl ToString) -> CaError {
+    CaError::malformed("expired certificate", reason)
 }
 
 /// Creates a channel to the manager at `addr` for a node without a valid certificate. The manager's certificate may also

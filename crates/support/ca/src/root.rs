@@ -39,6 +39,7 @@ impl Root {
     pub fn generate(cluster_id: &str, now: SystemTime) -> Result<Self, CaError> {
         let key = KeyPair::generate().map_err(|e| CaError::malformed("root key", e))?;
         let key = Zeroizing::new(key);
+
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, "swarm-ca");
         params.distinguished_name.push(DnType::OrganizationName, cluster_id);
@@ -46,6 +47,7 @@ impl Root {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + ROOT_VALIDITY;
+
         let certificate =
             params.self_signed(&*key).map_err(|e| CaError::malformed("root certificate", e))?;
         let key_pem = Zeroizing::new(key.serialize_pem());
@@ -65,14 +67,12 @@ impl Root {
 
     /// Parses all root CA certificates in `pem`, without keys.
     pub fn from_pem_bundle(pem: &str) -> Result<Vec<Self>, CaError> {
-        let certificates = CertificateDer::pem_slice_iter(pem.as_bytes());
-        let parse_root = |certificate: Result<CertificateDer<'static>, _>| {
-            let certificate = certificate
-                .map_err(|e: rustls_pki_types::pem::Error| CaError::malformed("root", e))?;
-            let certificate_pem = to_pem(&certificate);
-            Ok(Self { certificate_pem, certificate, key_pem: None })
-        };
-        certificates.map(parse_root).collect()
+        let mut roots = Vec::new();
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
+            let certificate = certificate.map_err(|e| CaError::malformed("root", e))?;
+            roots.push(Self { certificate_pem: to_pem(&certificate), certificate, key_pem: None });
+        }
+        Ok(roots)
     }
 
     /// Returns the PEM-encoded certificate.
@@ -107,7 +107,9 @@ impl Root {
         let key = Zeroizing::new(key);
         let issuer = Issuer::from_ca_cert_der(&self.certificate, &*key)
             .map_err(|e| CaError::malformed("root certificate", e))?;
-        Ok(build(&issuer).map_err(|e| CaError::malformed(context, e))?.pem())
+
+        let certificate = build(&issuer).map_err(|e| CaError::malformed(context, e))?;
+        Ok(certificate.pem())
     }
 }
 

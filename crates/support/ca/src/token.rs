@@ -75,6 +75,7 @@ impl FromStr for JoinToken {
         if !Self::is_valid_digest(digest) || secret.len() != ID_LEN || !is_base36(secret) {
             return Err(TokenError);
         }
+
         Ok(Self { root_digest: digest.to_owned(), secret: secret.to_owned() })
     }
 }

@@ -37,16 +37,19 @@ pub(crate) struct TrustStore {
 impl TrustStore {
     /// Parses PEM-encoded root certificates.
     pub fn from_pem(pem: &str) -> Result<Self, CaError> {
-        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
-        let (mut roots_by_digest, mut all_roots) = (Vec::new(), RootCertStore::empty());
+        const CONTEXT: &str = "root certificate";
+
+        let mut roots_by_digest = Vec::new();
+        let mut all_roots = RootCertStore::empty();
         for certificate in parse_chain(pem)? {
             let mut store = RootCertStore::empty();
-            store.add(certificate.clone()).map_err(|e| malformed(&e))?;
+            store.add(certificate.clone()).map_err(|e| CaError::malformed(CONTEXT, e))?;
             all_roots.roots.extend(store.roots.iter().cloned());
             roots_by_digest.push((der_digest(&certificate), store));
         }
+
         if roots_by_digest.is_empty() {
-            return Err(malformed(&"no certificate found"));
+            return Err(CaError::malformed(CONTEXT, "no certificate found"));
         }
         Ok(Self { roots_by_digest, all_roots, provider: provider() })
     }
@@ -58,19 +61,19 @@ impl TrustStore {
 
     /// Returns the digest of the trusted root CA that directly signed `leaf`.
     pub fn issuer_digest(&self, leaf: &CertificateDer<'_>) -> Option<String> {
-        let is_signed_by = |root: &RootCertStore| {
-            last_valid_time(leaf).and_then(|at| self.verify_chain(root, leaf, &[], at)).is_ok()
-        };
-        self.roots_by_digest
+        let at = last_valid_time(leaf).ok()?;
+        let (digest, _) = self
+            .roots_by_digest
             .iter()
-            .find(|(_, root)| is_signed_by(root))
-            .map(|(digest, _)| digest.clone())
+            .find(|(_, root)| self.verify_chain(root, leaf, &[], at).is_ok())?;
+        Some(digest.clone())
     }
 
     /// Verifies `chain` (leaf first) against the trusted root CAs, ignoring validity dates.
     pub fn verify_ignoring_time(&self, chain: &[CertificateDer<'_>]) -> Result<(), Error> {
-        let empty = Error::InvalidCertificate(CertificateError::BadEncoding);
-        let (leaf, intermediates) = chain.split_first().ok_or(empty)?;
+        let Some((leaf, intermediates)) = chain.split_first() else {
+            return Err(Error::InvalidCertificate(CertificateError::BadEncoding));
+        };
         self.verify_chain(&self.all_roots, leaf, intermediates, last_valid_time(leaf)?)
     }
 
@@ -134,6 +137,7 @@ impl Verifier {
                 self.verify_with_clock_offset(leaf, intermediates, now, offset)?
             }
         }
+
         let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
         match &self.cluster_id {
             Some(expected) if *expected != subject.cluster_id => Err(Error::General(format!(
@@ -153,17 +157,15 @@ impl Verifier {
         offset: i64,
     ) -> Result<(), Error> {
         let roots = &self.trust.all_roots;
-        let result = self.trust.verify_chain(roots, leaf, intermediates, now);
-        match result {
-            Err(error) if is_time_error(&error) && offset != 0 => {
-                let now = now.as_secs().saturating_add_signed(offset.saturating_neg());
-                let corrected = UnixTime::since_unix_epoch(Duration::from_secs(now));
-                // Return the first error, because it refers to the host clock that is visible to the user.
-                let retried = self.trust.verify_chain(roots, leaf, intermediates, corrected);
-                retried.map_err(|_| error)
-            }
-            other => other,
-        }
+        let error = match self.trust.verify_chain(roots, leaf, intermediates, now) {
+            Err(error) if is_time_error(&error) && offset != 0 => error,
+            result => return result,
+        };
+
+        let corrected_secs = now.as_secs().saturating_add_signed(offset.saturating_neg());
+        let corrected = UnixTime::since_unix_epoch(Duration::from_secs(corrected_secs));
+        // Return the first error, because it refers to the host clock that is visible to the user.
+        self.trust.verify_chain(roots, leaf, intermediates, corrected).map_err(|_| error)
     }
 
     fn verify_signature(
@@ -202,7 +204,9 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         let subject = self.verify_member(leaf, intermediates, now)?;
         verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
-        let expects_manager = matches!(name, ServerName::DnsName(n) if n.as_ref() == MANAGER_OU);
+
+        let expects_manager =
+            matches!(name, ServerName::DnsName(dns_name) if dns_name.as_ref() == MANAGER_OU);
         if expects_manager && subject.role != NodeRole::Manager {
             return Err(Error::General(format!("node {} is not a manager", subject.node_id)));
         }
@@ -298,10 +302,12 @@ pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaE
 
 /// Returns how many seconds `local` is ahead of `remote`, clamped to [`MAX_SKEW`] in both directions.
 pub(crate) fn clock_offset_secs(local: SystemTime, remote: SystemTime) -> i64 {
-    let seconds = |time: SystemTime| {
-        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
-    };
     let max = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
-    (seconds(local) - seconds(remote)).clamp(-max, max)
+    (unix_secs(local) - unix_secs(remote)).clamp(-max, max)
+}
+
+/// Returns the seconds since the Unix epoch, or 0 for an earlier time.
+pub(crate) fn unix_secs(time: SystemTime) -> i64 {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX)
 }

@@ -42,29 +42,39 @@ impl<B> RequestBody<B> {
     }
 
     /// Reserves the declared length of each message, because the decoder allocates it as soon as it reads the prefix.
-    fn reserve_grpc(&mut self, mut data: &[u8]) -> Result<(), Exceeded> {
+    fn reserve_grpc(&mut self, data: &[u8]) -> Result<(), Exceeded> {
+        let Some(length) = self.largest_declared_length(data) else { return Ok(()) };
+        if length > self.admitted.account.limits().message_bytes {
+            return Err(self.too_large());
+        }
+
+        // Release the previous message first, so that it does not count against this one.
+        let mut reservation = self.admitted.message_reservation.lock();
+        *reservation = None;
+        *reservation = Some(self.admitted.account.reserve_request_bytes(length)?);
+        Ok(())
+    }
+
+    /// Follows the gRPC framing through `data`, and returns the largest length among the prefixes
+    /// that end in it. A frame can contain several messages, and a prefix can span frames.
+    fn largest_declared_length(&mut self, mut data: &[u8]) -> Option<usize> {
         let mut largest = None;
         while !data.is_empty() {
-            let skipped = self.remaining_message_bytes.min(data.len());
-            self.remaining_message_bytes -= skipped;
-            data = &data[skipped..];
-            let (part, rest) = data.split_at((PREFIX_LEN - self.prefix.len()).min(data.len()));
-            self.prefix.extend_from_slice(part);
-            data = rest;
-            if let [_, a, b, c, d] = self.prefix[..] {
+            let message_bytes = self.remaining_message_bytes.min(data.len());
+            self.remaining_message_bytes -= message_bytes;
+            data = &data[message_bytes..];
+
+            let prefix_bytes = (PREFIX_LEN - self.prefix.len()).min(data.len());
+            self.prefix.extend_from_slice(&data[..prefix_bytes]);
+            data = &data[prefix_bytes..];
+
+            if let [_is_compressed, a, b, c, d] = self.prefix[..] {
                 self.prefix.clear();
                 self.remaining_message_bytes = u32::from_be_bytes([a, b, c, d]) as usize;
                 largest = largest.max(Some(self.remaining_message_bytes));
             }
         }
-        let Some(length) = largest else { return Ok(()) };
-        if length > self.admitted.account.limits().message_bytes {
-            return Err(self.too_large());
-        }
-        let mut message = self.admitted.message_reservation.lock();
-        *message = None;
-        *message = Some(self.admitted.account.reserve_request_bytes(length)?);
-        Ok(())
+        largest
     }
 
     /// Reserves bytes as they arrive, up to the largest body that a handler buffers.
@@ -74,11 +84,15 @@ impl<B> RequestBody<B> {
         if length > allowed && !account.caller().tier.allows_large_uploads() {
             return Err(self.too_large());
         }
-        let more = account.reserve_request_bytes(length.min(allowed))?;
-        self.reserved_bytes += length.min(allowed);
-        match &mut *self.admitted.message_reservation.lock() {
-            Some(reservation) => reservation.merge(more),
-            none => *none = Some(more),
+
+        let counted = length.min(allowed);
+        let more = account.reserve_request_bytes(counted)?;
+        self.reserved_bytes += counted;
+
+        let mut reservation = self.admitted.message_reservation.lock();
+        match reservation.as_mut() {
+            Some(earlier) => earlier.merge(more),
+            None => *reservation = Some(more),
         }
         Ok(())
     }
@@ -125,12 +139,16 @@ where
                 return Poll::Ready(Some(Err(self.fail(self.too_slow()))));
             }
         };
-        let counted = match (frame.data_ref(), self.admitted.protocol) {
+
+        let reserved = match (frame.data_ref(), self.admitted.protocol) {
             (Some(data), Protocol::Grpc) => self.reserve_grpc(data),
             (Some(data), Protocol::Http) => self.reserve_http(data.len()),
             (None, _) => Ok(()),
         };
-        Poll::Ready(Some(counted.map(|()| frame).map_err(|exceeded| self.fail(exceeded))))
+        match reserved {
+            Ok(()) => Poll::Ready(Some(Ok(frame))),
+            Err(exceeded) => Poll::Ready(Some(Err(self.fail(exceeded)))),
+        }
     }
 
     fn is_end_stream(&self) -> bool {

@@ -32,12 +32,14 @@ impl<B> ResponseBody<B> {
 
     fn next_chunk(&mut self) -> Option<Frame<Bytes>> {
         let (data, _) = self.unsent.as_mut()?;
+
         // Copy the chunk, because a slice would keep the whole allocation alive after its reservation is released.
         let chunk = Bytes::copy_from_slice(&data[..data.len().min(MAX_CHUNK_SIZE)]);
         data.advance(chunk.len());
         if data.is_empty() {
             self.unsent = None;
         }
+
         Some(Frame::data(chunk))
     }
 
@@ -47,6 +49,7 @@ impl<B> ResponseBody<B> {
         if self.admitted.protocol == Protocol::Http {
             return Err(exceeded.into());
         }
+
         let mut trailers = HeaderMap::new();
         Status::from(exceeded).add_header(&mut trailers)?;
         Ok(Frame::trailers(trailers))
@@ -71,17 +74,21 @@ where
         if let Some(chunk) = this.next_chunk() {
             return Poll::Ready(Some(Ok(chunk)));
         }
+
         let account = &this.admitted.account;
         let frame = match ready!(account.enter(|| Pin::new(&mut this.inner).poll_frame(cx))) {
             Some(Ok(frame)) => frame,
             Some(Err(error)) => return Poll::Ready(Some(Err(error.into()))),
             None => return Poll::Ready(None),
         };
+
+        // Only data that needs more than one chunk is held here and counted.
         let is_limited = account.limits().response_bytes < usize::MAX;
-        let Some(data) = frame.data_ref().filter(|data| is_limited && data.len() > MAX_CHUNK_SIZE)
-        else {
-            return Poll::Ready(Some(Ok(frame)));
+        let data = match frame.data_ref() {
+            Some(data) if is_limited && data.len() > MAX_CHUNK_SIZE => data,
+            _ => return Poll::Ready(Some(Ok(frame))),
         };
+
         match account.reserve_response(data.len()) {
             Ok(reservation) => this.unsent = Some((data.clone(), reservation)),
             Err(exceeded) => return Poll::Ready(Some(this.fail(exceeded))),

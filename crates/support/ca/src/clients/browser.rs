@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{ApiTls, HTTP_1};
+use super::{ApiTls, HTTP_1, malformed_server_certificate};
 use crate::CaError;
 use crate::digest::der_digest;
 use crate::trust::provider;
@@ -26,7 +26,7 @@ use crate::trust::provider;
 pub(super) fn config(certified: Arc<CertifiedKey>) -> Result<ServerConfig, CaError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
-        .map_err(|e| CaError::malformed("API server certificate", e))?
+        .map_err(malformed_server_certificate)?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
     config.alpn_protocols = vec![HTTP_1.to_vec()];
@@ -55,14 +55,16 @@ pub fn verify_signature(
     message: &[u8],
     signature: &[u8],
 ) -> Result<String, CaError> {
-    let malformed = |e: &dyn std::fmt::Display| CaError::malformed("client certificate", e);
-    let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
-    let der = der.map_err(|e| malformed(&e))?;
-    let (_, parsed) = X509Certificate::from_der(&der).map_err(|e| malformed(&e))?;
+    const CONTEXT: &str = "client certificate";
+    let der = CertificateDer::from_pem_slice(certificate_pem.as_bytes())
+        .map_err(|e| CaError::malformed(CONTEXT, e))?;
+    let (_, parsed) =
+        X509Certificate::from_der(&der).map_err(|e| CaError::malformed(CONTEXT, e))?;
+
     let key = &parsed.public_key().subject_public_key.data;
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key)
         .verify(message, signature)
-        .map_err(|_| malformed(&"signature verification failed"))?;
+        .map_err(|_| CaError::malformed(CONTEXT, "signature verification failed"))?;
     Ok(der_digest(&der))
 }
 

@@ -48,7 +48,9 @@ impl ClientConnection {
                 return Err(CaError::Handshake(error.to_string()));
             }
         };
-        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+
+        let (_, session) = stream.get_ref();
+        let certificates = session.peer_certificates().unwrap_or_default();
         let cert_digest = certificates.first().map(der_digest).unwrap_or_default();
         Ok(Self { stream, cert_digest, revoked: Box::pin(pending()), is_closed: false })
     }
@@ -60,7 +62,8 @@ impl ClientConnection {
 
     /// Returns whether the client negotiated HTTP/2, which `swarmctl` uses for gRPC. Docker API clients use HTTP/1.1.
     pub fn is_grpc(&self) -> bool {
-        self.stream.get_ref().1.alpn_protocol() == Some(HTTP_2)
+        let (_, session) = self.stream.get_ref();
+        session.alpn_protocol() == Some(HTTP_2)
     }
 
     /// Aborts the connection when `revoked` completes.
@@ -71,9 +74,13 @@ impl ClientConnection {
 
     /// Returns the error for reads and writes if the connection has been aborted locally.
     pub(crate) fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Option<io::Error> {
-        self.is_closed = self.is_closed || self.revoked.as_mut().poll(cx).is_ready();
-        let aborted = io::ErrorKind::ConnectionAborted;
-        self.is_closed.then(|| io::Error::new(aborted, "client access was revoked"))
+        // A future must not be polled again after it has completed, so remember the result.
+        if !self.is_closed && self.revoked.as_mut().poll(cx).is_pending() {
+            return None;
+        }
+
+        self.is_closed = true;
+        Some(io::Error::new(io::ErrorKind::ConnectionAborted, "client access was revoked"))
     }
 }
 
@@ -81,10 +88,8 @@ impl Connected for ClientConnection {
     type ConnectInfo = ClientInfo;
 
     fn connect_info(&self) -> ClientInfo {
-        ClientInfo {
-            cert_digest: self.cert_digest.clone(),
-            remote_addr: self.stream.get_ref().0.peer_addr().ok(),
-        }
+        let (tcp, _) = self.stream.get_ref();
+        ClientInfo { cert_digest: self.cert_digest.clone(), remote_addr: tcp.peer_addr().ok() }
     }
 }
 
@@ -96,6 +101,7 @@ pub async fn close_gracefully(mut tcp: TcpStream) {
             while matches!(tcp.read(&mut buffer).await, Ok(count) if count > 0) {}
         }
     };
+
     // Disconnect a client that keeps sending.
     let _ = timeout(LINGER_TIMEOUT, drain).await;
 }

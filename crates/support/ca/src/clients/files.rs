@@ -24,15 +24,16 @@ pub struct ClientCredentials(Arc<ClientConfig>);
 impl ClientCredentials {
     /// Parses the PEM-encoded root CAs, certificate and key.
     pub fn from_pem(root_pem: &str, certificate_pem: &str, key_pem: &str) -> Result<Self, CaError> {
-        let malformed = |e: &dyn std::fmt::Display| CaError::malformed("root certificate", e);
+        const CONTEXT: &str = "root certificate";
         let mut roots = RootCertStore::empty();
         for root in parse_chain(root_pem)? {
-            roots.add(root).map_err(|e| malformed(&e))?;
+            roots.add(root).map_err(|e| CaError::malformed(CONTEXT, e))?;
         }
+
         let certified = Arc::new(certified_key(certificate_pem, key_pem)?);
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(|e| malformed(&e))?
+            .map_err(|e| CaError::malformed(CONTEXT, e))?
             .with_root_certificates(roots)
             .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         config.alpn_protocols = vec![HTTP_2.to_vec()];
@@ -50,30 +51,27 @@ impl ClientCredentials {
         tcp.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0.clone()).connect(name, tcp).await?;
         let mut stream = BufReader::new(stream);
+
         // In TLS 1.3 the client finishes its handshake before the server has verified it. Wait for the server's first
         // data, so that a rejection is reported here.
-        match stream.fill_buf().await.map_err(map_tls_alert)? {
-            [] => {
-                Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed the connection"))
-            }
-            _ => Ok(stream),
+        let first_data = stream.fill_buf().await.map_err(map_tls_alert)?;
+        if first_data.is_empty() {
+            let message = "the node closed the connection";
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
         }
+        Ok(stream)
     }
 }
 
 /// Converts a TLS alert that rejects the client into a descriptive `PermissionDenied` error.
 fn map_tls_alert(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-    let message = match cause {
-        Some(Error::AlertReceived(AlertDescription::CertificateRevoked)) => {
-            "the cluster has removed this client"
-        }
-        Some(Error::AlertReceived(AlertDescription::CertificateExpired)) => {
-            "the client certificate has expired"
-        }
-        Some(Error::AlertReceived(AlertDescription::UnknownCA)) => {
-            "this client belongs to another cluster"
-        }
+    let Some(Error::AlertReceived(alert)) = cause else { return error };
+
+    let message = match alert {
+        AlertDescription::CertificateRevoked => "the cluster has removed this client",
+        AlertDescription::CertificateExpired => "the client certificate has expired",
+        AlertDescription::UnknownCA => "this client belongs to another cluster",
         _ => return error,
     };
     io::Error::new(io::ErrorKind::PermissionDenied, message)

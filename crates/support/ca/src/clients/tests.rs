@@ -1,5 +1,7 @@
 use std::io;
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;

@@ -37,12 +37,14 @@ impl HttpAuthority {
     pub(crate) fn generate_named(name: String, now: SystemTime) -> Result<Self, CaError> {
         let malformed = |e| CaError::malformed("HTTP CA", e);
         let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + CA_VALIDITY;
+
         let certificate_pem = params.self_signed(&*key).map_err(malformed)?.pem();
         Ok(Self { certificate_pem, key_pem: Zeroizing::new(key.serialize_pem()) })
     }
@@ -65,6 +67,7 @@ impl HttpAuthority {
         let ca_key = Zeroizing::new(KeyPair::from_pem(&self.key_pem).map_err(malformed)?);
         let issuer =
             Issuer::from_ca_cert_pem(&self.certificate_pem, &*ca_key).map_err(malformed)?;
+
         let mut params = CertificateParams::new(names).map_err(malformed)?;
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.is_ca = IsCa::ExplicitNoCa;
@@ -73,9 +76,11 @@ impl HttpAuthority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + validity;
+
         let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
         let chain = params.signed_by(&*key, &issuer).map_err(malformed)?.pem();
         let key_pem = Zeroizing::new(key.serialize_pem());
+
         let parsed = parse_certificate(chain.as_bytes(), key_pem.as_bytes())?;
         Ok(IssuedCertificate { issuer: CertificateIssuer::Cluster.into(), ..parsed })
     }

@@ -15,9 +15,12 @@ pub fn new_key() -> Result<String, CaError> {
 pub fn signing_request(host: &str, key_pem: &str) -> Result<Vec<u8>, CaError> {
     let malformed = |e| CaError::malformed("signing request", e);
     let key = Zeroizing::new(KeyPair::from_pem(key_pem).map_err(malformed)?);
+
     let mut params = CertificateParams::new(vec![host.to_owned()]).map_err(malformed)?;
     params.distinguished_name = DistinguishedName::new();
-    Ok(params.serialize_request(&*key).map_err(malformed)?.der().to_vec())
+
+    let request = params.serialize_request(&*key).map_err(malformed)?;
+    Ok(request.der().to_vec())
 }
 
 /// Returns the certificate and key, as PEM, that respond to a TLS-ALPN-01 challenge (RFC 8737). `digest` is the SHA-256
@@ -27,7 +30,10 @@ pub fn tls_alpn_certificate(host: &str, digest: &[u8]) -> Result<(String, String
     let digest = <&[u8; 32]>::try_from(digest).map_err(|e| CaError::malformed(CONTEXT, e))?;
     let malformed = |e| CaError::malformed(CONTEXT, e);
     let key = Zeroizing::new(KeyPair::generate().map_err(malformed)?);
+
     let mut params = CertificateParams::new(vec![host.to_owned()]).map_err(malformed)?;
     params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
-    Ok((params.self_signed(&*key).map_err(malformed)?.pem(), key.serialize_pem()))
+
+    let certificate = params.self_signed(&*key).map_err(malformed)?;
+    Ok((certificate.pem(), key.serialize_pem()))
 }

@@ -21,15 +21,19 @@ impl Root {
     /// Returns a PEM certificate with the name and key of `new`, signed by this CA. It expires with the earlier of the
     /// two root certificates.
     pub fn cross_sign(&self, new: &Root, now: SystemTime) -> Result<String, CaError> {
-        let (old, new) = (parse_certificate(self)?, parse_certificate(new)?);
+        let old = parse_certificate(self)?;
+        let new = parse_certificate(new)?;
+        let not_after =
+            old.validity().not_after.timestamp().min(new.validity().not_after.timestamp());
+
         let mut params = CertificateParams::default();
         params.distinguished_name = copy_name(new.subject())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let end = [&old, &new].map(|c| c.validity().not_after.timestamp()).into_iter().min();
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
-        params.not_after = OffsetDateTime::from_unix_timestamp(end.unwrap_or_default())
+        params.not_after = OffsetDateTime::from_unix_timestamp(not_after)
             .map_err(|e| CaError::malformed(ERROR_CONTEXT, e))?;
+
         let key = SubjectPublicKeyInfo::from_der(new.public_key().raw)
             .map_err(|e| CaError::malformed(ERROR_CONTEXT, e))?;
         self.sign("cross-signed root", |issuer| params.signed_by(&key, issuer))
@@ -37,16 +41,16 @@ impl Root {
 }
 
 pub(super) fn parse_certificate(root: &Root) -> Result<X509Certificate<'_>, CaError> {
-    let parsed = X509Certificate::from_der(&root.certificate);
-    parsed.map(|(_, certificate)| certificate).map_err(|e| CaError::malformed(ERROR_CONTEXT, e))
+    let (_, certificate) = X509Certificate::from_der(&root.certificate)
+        .map_err(|e| CaError::malformed(ERROR_CONTEXT, e))?;
+    Ok(certificate)
 }
 
 /// Copies a distinguished name exactly, because chain building compares the encoded names.
 fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
     let mut name = DistinguishedName::new();
     for attribute in subject.iter_attributes() {
-        let oid = attribute.attr_type().iter();
-        let oid: Vec<u64> = oid.map(Iterator::collect).unwrap_or_default();
+        let oid: Vec<u64> = attribute.attr_type().iter().map(Iterator::collect).unwrap_or_default();
         name.push(DnType::from_oid(&oid), copy_value(attribute)?);
     }
     Ok(name)
@@ -54,25 +58,22 @@ fn copy_name(subject: &X509Name<'_>) -> Result<DistinguishedName, CaError> {
 
 fn copy_value(attribute: &AttributeTypeAndValue<'_>) -> Result<DnValue, CaError> {
     let data = attribute.attr_value().data;
-    let unsupported = |reason: &dyn std::fmt::Display| {
-        CaError::malformed(ERROR_CONTEXT, format!("failed to copy the subject name: {reason}"))
+    let text = std::str::from_utf8(data).map_err(copy_error);
+
+    let value = match attribute.attr_value().header.tag() {
+        Tag::Utf8String => Ok(DnValue::Utf8String(text?.to_owned())),
+        Tag::PrintableString => text?.try_into().map(DnValue::PrintableString),
+        Tag::Ia5String => text?.try_into().map(DnValue::Ia5String),
+        Tag::T61String => TeletexString::try_from(text?).map(DnValue::TeletexString),
+        Tag::BmpString => BmpString::from_utf16be(data.to_vec()).map(DnValue::BmpString),
+        Tag::UniversalString => {
+            UniversalString::from_utf32be(data.to_vec()).map(DnValue::UniversalString)
+        }
+        tag => return Err(copy_error(format!("string type {tag}"))),
     };
-    let text = || std::str::from_utf8(data).map_err(|e| unsupported(&e));
-    Ok(match attribute.attr_value().header.tag() {
-        Tag::Utf8String => DnValue::Utf8String(text()?.to_owned()),
-        Tag::PrintableString => {
-            DnValue::PrintableString(text()?.try_into().map_err(|e| unsupported(&e))?)
-        }
-        Tag::Ia5String => DnValue::Ia5String(text()?.try_into().map_err(|e| unsupported(&e))?),
-        Tag::T61String => {
-            DnValue::TeletexString(TeletexString::try_from(text()?).map_err(|e| unsupported(&e))?)
-        }
-        Tag::BmpString => {
-            DnValue::BmpString(BmpString::from_utf16be(data.to_vec()).map_err(|e| unsupported(&e))?)
-        }
-        Tag::UniversalString => DnValue::UniversalString(
-            UniversalString::from_utf32be(data.to_vec()).map_err(|e| unsupported(&e))?,
-        ),
-        tag => return Err(unsupported(&format!("string type {tag}"))),
-    })
+    value.map_err(copy_error)
+}
+
+fn copy_error(reason: impl std::fmt::Display) -> CaError {
+    CaError::malformed(ERROR_CONTEXT, format!("failed to copy the subject name: {reason}"))
 }

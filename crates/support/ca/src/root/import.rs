@@ -1,6 +1,6 @@
 //! Import of a user-supplied root CA. Certificates that would cause failures later are rejected up front.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{KeyPair, PublicKeyData};
 use rustls_pki_types::CertificateDer;
@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 
 use super::cross::parse_certificate;
 use super::{BACKDATE, Root};
-use crate::trust::TrustStore;
+use crate::trust::{TrustStore, unix_secs};
 use crate::{CaError, new_csr};
 
 const CERTIFICATE_CONTEXT: &str = "CA certificate";
@@ -22,26 +22,29 @@ const MIN_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 impl Root {
     /// Imports a user-supplied root CA. Fails unless it is usable and valid for at least a year from `now`.
     pub fn import(certificate_pem: &str, key_pem: &str, now: SystemTime) -> Result<Self, CaError> {
-        let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes());
-        let certificates: Result<Vec<_>, _> = certificates.collect();
-        match certificates.map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?.len() {
+        let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes())
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(invalid_certificate)?;
+        match certificates.len() {
             1 => {}
-            0 => return Err(CaError::malformed(CERTIFICATE_CONTEXT, "no certificate found")),
-            n => {
-                let message = format!("expected exactly one root certificate, found {n}");
-                return Err(CaError::malformed(CERTIFICATE_CONTEXT, message));
+            0 => return Err(invalid_certificate("no certificate found")),
+            count => {
+                let message = format!("expected exactly one root certificate, found {count}");
+                return Err(invalid_certificate(message));
             }
         }
+
         let key = read_key(key_pem)?;
         let key_pem = Zeroizing::new(key.serialize_pem());
-        let root = Self::from_pem(certificate_pem, Some(&key_pem))
-            .map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
+        let root = Self::from_pem(certificate_pem, Some(&key_pem)).map_err(invalid_certificate)?;
+
         let parsed = parse_certificate(&root)?;
         check_purpose(&parsed)?;
         check_validity(&parsed, now)?;
         if parsed.public_key().raw != key.subject_public_key_info() {
             return Err(CaError::malformed(KEY_CONTEXT, "does not match the CA certificate"));
         }
+
         root.self_test(now)?;
         Ok(root)
     }
@@ -58,16 +61,10 @@ impl Root {
     fn self_test(&self, now: SystemTime) -> Result<(), CaError> {
         let (_, csr) = new_csr()?;
         let leaf = self.issue_node_cert(&csr, "probe", NodeRole::Worker, "probe", BACKDATE, now)?;
-        let leaf = CertificateDer::from_pem_slice(leaf.as_bytes())
-            .map_err(|e| CaError::malformed(CERTIFICATE_CONTEXT, e))?;
-        let unusable = |e: &dyn std::fmt::Display| {
-            CaError::malformed(
-                CERTIFICATE_CONTEXT,
-                format!("nodes would fail to verify its certificates: {e}"),
-            )
-        };
-        let trust = TrustStore::from_pem(&self.certificate_pem).map_err(|e| unusable(&e))?;
-        trust.verify_ignoring_time(&[leaf]).map_err(|e| unusable(&e))
+        let leaf = CertificateDer::from_pem_slice(leaf.as_bytes()).map_err(invalid_certificate)?;
+
+        let trust = TrustStore::from_pem(&self.certificate_pem).map_err(unverifiable)?;
+        trust.verify_ignoring_time(&[leaf]).map_err(unverifiable)
     }
 }
 
@@ -78,47 +75,53 @@ fn read_key(key_pem: &str) -> Result<Zeroizing<KeyPair>, CaError> {
             "encrypted keys are not supported: decrypt the key first",
         ));
     }
+
     // Discard the parser error because it could contain key material.
-    let invalid = |_| {
+    let Ok(key) = KeyPair::from_pem(key_pem) else {
         let message = "expected a PEM-encoded ECDSA, RSA or Ed25519 private key in PKCS#8, SEC 1 \
                        or PKCS#1 format";
-        CaError::malformed(KEY_CONTEXT, message)
+        return Err(CaError::malformed(KEY_CONTEXT, message));
     };
-    KeyPair::from_pem(key_pem).map(Zeroizing::new).map_err(invalid)
+    Ok(Zeroizing::new(key))
 }
 
 fn check_purpose(certificate: &X509Certificate<'_>) -> Result<(), CaError> {
-    let malformed = |e| CaError::malformed(CERTIFICATE_CONTEXT, e);
-    let basic = certificate.basic_constraints().map_err(malformed)?;
-    if !basic.is_some_and(|b| b.value.ca) {
+    let constraints = certificate.basic_constraints().map_err(invalid_certificate)?;
+    if !constraints.is_some_and(|constraints| constraints.value.ca) {
         let message = "not a certificate authority (the CA basic constraint is not set)";
-        return Err(CaError::malformed(CERTIFICATE_CONTEXT, message));
+        return Err(invalid_certificate(message));
     }
-    let usage = certificate.key_usage().map_err(malformed)?;
-    if usage.is_none_or(|u| u.value.key_cert_sign()) {
-        Ok(())
-    } else {
-        Err(CaError::malformed(CERTIFICATE_CONTEXT, "key usage does not allow certificate signing"))
+
+    // A certificate without the key usage extension may be used for anything.
+    let usage = certificate.key_usage().map_err(invalid_certificate)?;
+    if usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
+        return Err(invalid_certificate("key usage does not allow certificate signing"));
     }
+    Ok(())
 }
 
 fn check_validity(certificate: &X509Certificate<'_>, now: SystemTime) -> Result<(), CaError> {
-    let validity = certificate.validity();
-    let seconds = |time: SystemTime| {
-        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
-    };
-    let reject = |message: String| Err(CaError::malformed(CERTIFICATE_CONTEXT, message));
-    if validity.not_after.timestamp() <= seconds(now) {
-        return reject(format!("expired on {}", validity.not_after));
+    let start = certificate.validity().not_before;
+    let end = certificate.validity().not_after;
+
+    if end.timestamp() <= unix_secs(now) {
+        return Err(invalid_certificate(format!("expired on {end}")));
     }
     // The managers' clock may be behind the clock of the machine that created the CA.
-    if validity.not_before.timestamp() > seconds(now + BACKDATE) {
-        return reject(format!("not valid before {}", validity.not_before));
+    if start.timestamp() > unix_secs(now + BACKDATE) {
+        return Err(invalid_certificate(format!("not valid before {start}")));
     }
-    if validity.not_after.timestamp() < seconds(now + MIN_VALIDITY) {
-        let end = validity.not_after;
-        return reject(format!("must be valid for at least one year, but expires on {end}"));
+    if end.timestamp() < unix_secs(now + MIN_VALIDITY) {
+        let message = format!("must be valid for at least one year, but expires on {end}");
+        return Err(invalid_certificate(message));
     }
     Ok(())
+}
+
+fn invalid_certificate(reason: impl ToString) -> CaError {
+    CaError::malformed(CERTIFICATE_CONTEXT, reason)
+}
+
+fn unverifiable(reason: impl std::fmt::Display) -> CaError {
+    invalid_certificate(format!("nodes would fail to verify its certificates: {reason}"))
 }

@@ -99,6 +99,7 @@ impl Root {
         let request =
             CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr_der))
                 .map_err(|e| CaError::malformed("certificate request", e))?;
+
         let mut params = CertificateParams::new(leaf.subject_alt_names)
             .map_err(|e| CaError::malformed(leaf.kind, e))?;
         params.distinguished_name.push(DnType::CommonName, leaf.common_name);
@@ -108,6 +109,7 @@ impl Root {
         params.extended_key_usages = leaf.usages;
         params.not_before = OffsetDateTime::from(now) - BACKDATE;
         params.not_after = OffsetDateTime::from(now) + validity;
+
         self.sign(leaf.kind, |issuer| params.signed_by(&request.public_key, issuer))
     }
 }
