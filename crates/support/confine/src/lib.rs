@@ -49,8 +49,11 @@ pub struct Directory {
 pub fn close_inherited_descriptors() -> io::Result<()> {
     let mut descriptors: Vec<RawFd> = Vec::new();
     for entry in fs::read_dir("/proc/self/fd")? {
-        descriptors.extend(entry?.file_name().to_string_lossy().parse::<RawFd>().ok());
+        if let Ok(descriptor) = entry?.file_name().to_string_lossy().parse() {
+            descriptors.push(descriptor);
+        }
     }
+
     for descriptor in descriptors.into_iter().filter(|fd| *fd > libc::STDERR_FILENO) {
         // The descriptor of the listing is already closed.
         let _ = nix::unistd::close(descriptor);
@@ -77,11 +80,26 @@ pub struct Confinement {
 impl Confinement {
     /// Confines the process, which must have only one thread.
     pub fn enter(&self) -> io::Result<()> {
+        let network_files = if self.allow_network { read_network_files() } else { Vec::new() };
+
         let mut namespaces = CloneFlags::CLONE_NEWNS;
         namespaces.set(CloneFlags::CLONE_NEWNET, !self.allow_network);
-        let network_files = if self.allow_network { read_network_files() } else { Vec::new() };
         unshare(namespaces)?;
+        // Otherwise the following mounts could propagate to the host.
         set_mount_flags(Path::new("/"), MsFlags::MS_REC | MsFlags::MS_PRIVATE)?;
+
+        self.stage_root(&network_files)?;
+        switch_to_staged_root()?;
+
+        // The filter comes last, because it forbids the calls above.
+        if let Some(id) = self.user {
+            switch_user(id)?;
+        }
+        syscalls::restrict(self.allow_network, self.allow_programs).map_err(io::Error::other)
+    }
+
+    /// Builds the new root directory at [`STAGING_ROOT`] and makes it read-only.
+    fn stage_root(&self, network_files: &[(PathBuf, Vec<u8>)]) -> io::Result<()> {
         mount(Some("tmpfs"), STAGING_ROOT, Some("tmpfs"), MsFlags::empty(), Some("mode=0755"))?;
         for (path, contents) in network_files.iter().chain(&self.files) {
             fs::write(staged(path)?, contents)?;
@@ -89,23 +107,21 @@ impl Confinement {
         if self.allow_programs {
             programs::mount_all()?;
         }
+
         // All are opened first, because `bind` changes the working directory.
         let sources = self.directories.iter().map(open_source).collect::<io::Result<Vec<_>>>()?;
         for (directory, source) in self.directories.iter().zip(sources) {
             self.bind(directory, source)?;
         }
-        self.restrict(Path::new(STAGING_ROOT), false)?;
-        std::env::set_current_dir(STAGING_ROOT)?;
-        nix::unistd::pivot_root(".", ".")?;
-        umount2(".", MntFlags::MNT_DETACH)?;
-        std::env::set_current_dir("/")?;
-        self.user.map(switch_user).transpose()?;
-        syscalls::restrict(self.allow_network, self.allow_programs).map_err(io::Error::other)
+
+        self.restrict(Path::new(STAGING_ROOT), false)
     }
 
     fn bind(&self, directory: &Directory, source: OwnedFd) -> io::Result<()> {
         let target = staged(Path::new(directory.path))?;
         fs::create_dir_all(&target)?;
+
+        // Mount the directory that was opened. Its path could lead to another one by now.
         rustix::process::fchdir(source)?;
         // Not recursive: filesystems mounted below the directory are not part of it.
         mount(Some("."), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
@@ -120,11 +136,23 @@ impl Confinement {
     }
 }
 
+/// Makes [`STAGING_ROOT`] the root directory and detaches the host's filesystems.
+fn switch_to_staged_root() -> io::Result<()> {
+    // With "." for both arguments, `pivot_root` mounts the old root on top of the new one, so it
+    // needs no directory for it. The unmount then removes the old root.
+    std::env::set_current_dir(STAGING_ROOT)?;
+    nix::unistd::pivot_root(".", ".")?;
+    umount2(".", MntFlags::MNT_DETACH)?;
+    std::env::set_current_dir("/")
+}
+
 fn switch_user(id: u32) -> nix::Result<()> {
-    let (uid, gid) = (Uid::from_raw(id), Gid::from_raw(id));
+    let uid = Uid::from_raw(id);
+    let gid = Gid::from_raw(id);
     setgroups(&[])?;
     setresgid(gid, gid, gid)?;
     setresuid(uid, uid, uid)?;
+
     // Changing the user applies `fs.suid_dumpable`, which may allow core dumps.
     nix::sys::prctl::set_dumpable(false)
 }
@@ -137,8 +165,13 @@ pub fn ca_bundles() -> impl Iterator<Item = PathBuf> {
 }
 
 fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
-    let paths = RESOLVER_FILES.map(PathBuf::from).into_iter().chain(ca_bundles());
-    paths.filter_map(|path| fs::read(&path).ok().map(|contents| (path, contents))).collect()
+    let mut files = Vec::new();
+    for path in RESOLVER_FILES.map(PathBuf::from).into_iter().chain(ca_bundles()) {
+        if let Ok(contents) = fs::read(&path) {
+            files.push((path, contents));
+        }
+    }
+    files
 }
 
 /// Opens the directory `relative` in `base`, and optionally creates it. Symbolic links in `relative` are rejected, because
@@ -146,6 +179,7 @@ fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
 pub fn open_beneath(base: &Path, relative: &Path, create: bool) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut dir = rustix::fs::open(base, flags, Mode::empty())?;
+
     for name in relative {
         if name == ".." || name == "/" {
             return Err(io::ErrorKind::InvalidInput.into());

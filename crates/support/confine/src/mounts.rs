@@ -12,7 +12,9 @@ pub const STAGING_ROOT: &str = "/proc";
 /// Returns the location of `path` in the new root, and creates its parent directories.
 pub fn staged(path: &Path) -> io::Result<PathBuf> {
     let path = Path::new(STAGING_ROOT).join(path.strip_prefix("/").unwrap_or(path));
-    path.parent().map(fs::create_dir_all).transpose()?;
+    if let Some(parent) = path.parent() {
+        fs::create_dir_all(parent)?;
+    }
     Ok(path)
 }
 

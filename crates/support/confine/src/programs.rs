@@ -29,9 +29,14 @@ pub fn mount_all() -> io::Result<()> {
             bind(path, MsFlags::MS_NODEV)?;
         }
     }
-    DEVICES.into_iter().try_for_each(|device| bind(Path::new(device), MsFlags::MS_NOEXEC))
+
+    for device in DEVICES.map(Path::new) {
+        bind(device, MsFlags::MS_NOEXEC)?;
+    }
+    Ok(())
 }
 
+/// Mounts the host's file or directory `path` read-only at the same path in the new root.
 fn bind(path: &Path, flags: MsFlags) -> io::Result<()> {
     let target = staged(path)?;
     if path.is_dir() {
@@ -39,6 +44,8 @@ fn bind(path: &Path, flags: MsFlags) -> io::Result<()> {
     } else {
         fs::write(&target, "")?;
     }
+
+    // The kernel ignores other flags when it creates a bind mount, so they need a remount.
     mount(Some(path), &target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     let remount = MsFlags::MS_REMOUNT | MsFlags::MS_BIND | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
     set_mount_flags(&target, remount | flags)

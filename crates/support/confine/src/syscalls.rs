@@ -31,27 +31,34 @@ const PROGRAMS: &str = "\
 /// Installs the filter. Other system calls fail with `ENOSYS`, which makes libraries use their fallbacks.
 pub fn restrict(allow_network: bool, allow_programs: bool) -> Result<(), SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::ENOSYS))?;
-    let optional = |is_allowed, names| if is_allowed { names } else { "" };
-    let groups =
-        [FILES, RUNTIME, optional(allow_network, NETWORK), optional(allow_programs, PROGRAMS)];
+
+    let mut groups = vec![FILES, RUNTIME];
+    if allow_network {
+        groups.push(NETWORK);
+    }
+    if allow_programs {
+        groups.push(PROGRAMS);
+    }
     for name in groups.into_iter().flat_map(str::split_whitespace) {
         // An older libseccomp does not know the newest calls.
         if let Ok(syscall) = ScmpSyscall::from_name(name) {
             filter.add_rule(ScmpAction::Allow, syscall)?;
         }
     }
+
     for (name, condition) in conditional_rules(allow_network, allow_programs) {
         let syscall = ScmpSyscall::from_name(name)?;
         filter.add_rule_conditional(ScmpAction::Allow, syscall, &[condition])?;
     }
+
     filter.load()
 }
 
+/// Returns the system calls that are allowed only with certain arguments.
 fn conditional_rules(
     allow_network: bool,
     allow_programs: bool,
 ) -> Vec<(&'static str, ScmpArgCompare)> {
-    let equal = |index, value: u64| ScmpArgCompare::new(index, ScmpCompareOp::Equal, value);
     let thread = libc::CLONE_THREAD as u64;
     let namespaces = (libc::CLONE_NEWNS
         | libc::CLONE_NEWNET
@@ -60,25 +67,38 @@ fn conditional_rules(
         | libc::CLONE_NEWPID
         | libc::CLONE_NEWUSER
         | libc::CLONE_NEWCGROUP) as u64;
-    let clone = |mask, value| ScmpArgCompare::new(0, ScmpCompareOp::MaskedEqual(mask), value);
-    let mut rules = match allow_programs {
-        true => vec![("clone", clone(namespaces, 0))],
-        false => vec![
-            ("clone", clone(thread | namespaces, thread)),
-            ("tgkill", equal(0, std::process::id().into())),
+
+    let mut rules = if allow_programs {
+        // Threads and processes, but no new namespaces.
+        vec![("clone", masked_arg_equals(0, namespaces, 0))]
+    } else {
+        vec![
+            // Only threads, and signals only to them.
+            ("clone", masked_arg_equals(0, thread | namespaces, thread)),
+            ("tgkill", arg_equals(0, std::process::id().into())),
             // Signal 0 only tests whether the owner of a repository lock exists.
-            ("kill", equal(1, 0)),
-            ("prctl", equal(0, libc::PR_SET_NAME as u64)),
-        ],
+            ("kill", arg_equals(1, 0)),
+            ("prctl", arg_equals(0, libc::PR_SET_NAME as u64)),
+        ]
     };
-    rules.push(("prlimit64", equal(0, 0)));
-    let requests = [libc::FICLONE, libc::FIONBIO, libc::FIONREAD];
-    rules.extend(requests.map(|request| ("ioctl", equal(1, request))));
-    rules.extend(allow_network.then(socket_rules).into_iter().flatten());
+
+    // PID 0 is the calling process.
+    rules.push(("prlimit64", arg_equals(0, 0)));
+    for request in [libc::FICLONE, libc::FIONBIO, libc::FIONREAD] {
+        rules.push(("ioctl", arg_equals(1, request)));
+    }
+    if allow_network {
+        for family in [libc::AF_INET, libc::AF_INET6] {
+            rules.push(("socket", arg_equals(0, family as u64)));
+        }
+    }
     rules
 }
 
-fn socket_rules() -> [(&'static str, ScmpArgCompare); 2] {
-    [libc::AF_INET, libc::AF_INET6]
-        .map(|family| ("socket", ScmpArgCompare::new(0, ScmpCompareOp::Equal, family as u64)))
+fn arg_equals(index: u32, value: u64) -> ScmpArgCompare {
+    ScmpArgCompare::new(index, ScmpCompareOp::Equal, value)
+}
+
+fn masked_arg_equals(index: u32, mask: u64, value: u64) -> ScmpArgCompare {
+    ScmpArgCompare::new(index, ScmpCompareOp::MaskedEqual(mask), value)
 }

@@ -31,7 +31,7 @@ pub fn write_atomic(path: &Path, mode: u32, data: &[u8]) -> io::Result<File> {
 pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()> {
     with_reserved_space(path, || {
         let (temp, file) = write_temp(path, mode, |file| file.write_all(data))?;
-        fs::rename(&temp, path).inspect_err(|_| drop(fs::remove_file(&temp)))?;
+        fs::rename(&temp, path).inspect_err(|_| discard(&temp))?;
         file.unlock()
     })
 }
@@ -45,13 +45,16 @@ pub fn write_atomic_with(
 ) -> io::Result<File> {
     let (temp, file) = write_temp(path, mode, write)?;
     record_step(&temp, Some(&temp));
-    let result = file
-        .sync_all()
-        .inspect(|()| record_step(&temp, None))
-        .and_then(|()| fs::rename(&temp, path));
-    result.inspect_err(|_| drop(fs::remove_file(&temp)))?;
+
+    // The content must be durable before the rename. Otherwise a power loss could leave an empty or
+    // partial file under the final name.
+    file.sync_all().inspect_err(|_| discard(&temp))?;
+    record_step(&temp, None);
+
+    fs::rename(&temp, path).inspect_err(|_| discard(&temp))?;
     record_step(path, None);
     sync_parent_dir(path)?;
+
     // Release the lock explicitly. Otherwise the next write would block until the caller closes the returned file.
     file.unlock()?;
     Ok(file)
@@ -66,21 +69,30 @@ fn write_temp(
 ) -> io::Result<(PathBuf, File)> {
     let temp = temp_path(path);
     let mut file = open_locked(&temp, mode)?;
-    let result = file
-        .set_len(0)
+
+    // A file that a crash left behind still has its old content and mode.
+    file.set_len(0)
         .and_then(|()| file.set_permissions(Permissions::from_mode(mode)))
-        .and_then(|()| write(&mut file));
-    // Remove the partial file to free its disk space.
-    result.inspect_err(|_| drop(fs::remove_file(&temp)))?;
+        .and_then(|()| write(&mut file))
+        .inspect_err(|_| discard(&temp))?;
     Ok((temp, file))
+}
+
+/// Removes the temporary file of a failed write, to free its disk space.
+fn discard(temp: &Path) {
+    let _ = fs::remove_file(temp);
 }
 
 /// Durably renames a file or directory. The content must already be synced, and both paths must be on the same filesystem.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     record_step(to, None);
+
     sync_parent_dir(to)?;
-    if from.parent() == to.parent() { Ok(()) } else { sync_parent_dir(from) }
+    if from.parent() != to.parent() {
+        sync_parent_dir(from)?;
+    }
+    Ok(())
 }
 
 /// Returns the path of the temporary file. A file left by a crash is reused by the next write.
@@ -93,12 +105,14 @@ fn temp_path(path: &Path) -> PathBuf {
 /// Opens and locks the temporary file, blocking other threads and processes that replace the same file.
 fn open_locked(temp: &Path, mode: u32) -> io::Result<File> {
     loop {
-        let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(false).mode(mode).open(temp)?;
+        let file =
+            OpenOptions::new().write(true).create(true).truncate(false).mode(mode).open(temp)?;
         file.lock()?;
+
+        // While we waited for the lock, its holder may have renamed or removed the file. Writing to
+        // it would then change the final file in place, or be lost, so open the path again.
         match fs::metadata(temp) {
             Ok(metadata) if metadata.ino() == file.metadata()?.ino() => return Ok(file),
-            // The previous lock holder renamed or removed the file.
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error),

@@ -87,24 +87,31 @@ impl DiskSpace {
     }
 
     fn bytes_level(&self) -> Level {
-        let is_reached = |(_, divisor, max_bytes): &&(Level, u64, u64)| {
-            self.free_bytes < (self.total_bytes / divisor).min(*max_bytes)
-        };
-        THRESHOLDS.iter().find(is_reached).map_or(Level::Normal, |(level, ..)| *level)
+        for (level, divisor, max_bytes) in THRESHOLDS {
+            if self.free_bytes < (self.total_bytes / divisor).min(max_bytes) {
+                return level;
+            }
+        }
+        Level::Normal
     }
 
     fn inodes_level(&self) -> Level {
         // Filesystems without an inode limit report 0 inodes.
+        if self.total_inodes == 0 {
+            return Level::Normal;
+        }
+
         let min_free = MIN_FREE_INODES.min(self.total_inodes / 40);
-        match self.free_inodes {
-            _ if self.total_inodes == 0 => Level::Normal,
-            free if free < min_free => Level::Full,
-            free if free < 2 * min_free => Level::Critical,
-            _ => Level::Normal,
+        if self.free_inodes < min_free {
+            Level::Full
+        } else if self.free_inodes < 2 * min_free {
+            Level::Critical
+        } else {
+            Level::Normal
         }
     }
 
-    /// Fails if the disk has reached `level`, or would reach it after writing `required` bytes.
+    /// Fails if the disk has reached `level`, or would reach it after writing `required_bytes`.
     pub fn check(self, level: Level, required_bytes: u64) -> Result<(), InsufficientSpace> {
         let after =
             Self { free_bytes: self.free_bytes.saturating_sub(required_bytes), ..self.clone() };
@@ -165,7 +172,8 @@ pub fn check_space(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
 
 /// Like [`check_space`], but accounts for writing `required` more bytes.
 pub fn check_space_for(dir: &Path, level: Level, required: u64) -> Result<(), InsufficientSpace> {
-    DiskSpace::measure(dir).map_or(Ok(()), |space| space.check(level, required))
+    let Ok(space) = DiskSpace::measure(dir) else { return Ok(()) };
+    space.check(level, required)
 }
 
 /// Returns whether a write failed because the disk is full or the quota is exceeded.
@@ -179,14 +187,15 @@ struct DecimalBytes(u64);
 impl Display for DecimalBytes {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         const UNITS: [(&str, u64); 3] = [("GB", 1_000_000_000), ("MB", 1_000_000), ("kB", 1_000)];
-        let Some((unit, size)) = UNITS.iter().find(|(_, size)| self.0 >= *size) else {
-            return write!(f, "{} B", self.0);
+        let bytes = self.0;
+        let Some((unit, unit_bytes)) = UNITS.into_iter().find(|(_, size)| bytes >= *size) else {
+            return write!(f, "{bytes} B");
         };
-        match self.0 / size {
-            // Round down to avoid overstating the free space.
-            whole @ 0..10 => write!(f, "{whole}.{} {unit}", self.0 % size * 10 / size),
-            whole => write!(f, "{whole} {unit}"),
-        }
+
+        // Round down to avoid overstating the free space.
+        let whole = bytes / unit_bytes;
+        let tenths = bytes % unit_bytes * 10 / unit_bytes;
+        if whole < 10 { write!(f, "{whole}.{tenths} {unit}") } else { write!(f, "{whole} {unit}") }
     }
 }
 

@@ -30,10 +30,13 @@ pub struct PowerLossRecorder {
 impl PowerLossRecorder {
     /// Starts recording. Each step of a write under `dir` creates a copy of `dir` in `output_dir`.
     pub fn start(dir: &Path, output_dir: &Path) -> Self {
-        let (dir, output_dir) = (dir.to_owned(), output_dir.to_owned());
-        let recording = Recording { dir: dir.clone(), output_dir, copies: Vec::new(), error: None };
-        RECORDINGS.lock().push(recording);
-        Self { dir }
+        RECORDINGS.lock().push(Recording {
+            dir: dir.to_owned(),
+            output_dir: output_dir.to_owned(),
+            copies: Vec::new(),
+            error: None,
+        });
+        Self { dir: dir.to_owned() }
     }
 
     /// Stops recording and returns the paths of the copies in step order.
@@ -41,8 +44,12 @@ impl PowerLossRecorder {
         let mut recordings = RECORDINGS.lock();
         let index = recordings.iter().position(|recording| recording.dir == self.dir);
         let Some(index) = index else { return Ok(Vec::new()) };
+
         let recording = recordings.swap_remove(index);
-        recording.error.map_or(Ok(recording.copies), Err)
+        match recording.error {
+            Some(error) => Err(error),
+            None => Ok(recording.copies),
+        }
     }
 }
 
@@ -59,6 +66,7 @@ pub(crate) fn record_step(path: &Path, unsynced: Option<&Path>) {
 impl Recording {
     fn copy_step(&mut self, unsynced: Option<&Path>) -> io::Result<()> {
         let Some(unsynced) = unsynced else { return self.copy_current_state().map(drop) };
+
         let length = unsynced.metadata()?.len();
         for truncated_len in [0, length / 2] {
             let copy = self.copy_current_state()?;
@@ -80,12 +88,13 @@ fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let target = to.join(entry.file_name());
         let kind = entry.file_type()?;
+
         let result = if kind.is_dir() {
-            copy_dir(&from, &to)
+            copy_dir(&entry.path(), &target)
         } else if kind.is_file() {
-            fs::copy(&from, &to).map(drop)
+            fs::copy(entry.path(), &target).map(drop)
         } else {
             Ok(())
         };

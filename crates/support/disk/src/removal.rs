@@ -22,9 +22,11 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
         Err(Errno::NOENT) => return Ok(()),
         other => File::from(other?),
     };
+
     let mut spare_names = 0..;
     // Repeat because the listing may have missed directories that were moved up.
     while remove_entries(&top, 0, &top, &mut spare_names)? {}
+
     match fs::remove_dir(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Ok(()),
@@ -39,43 +41,31 @@ fn remove_entries(
     spare_names: &mut RangeFrom<u64>,
 ) -> io::Result<bool> {
     let mut had_entries = false;
-    for_each_entry(dir, |name| {
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if name == c"." || name == c".." {
+            continue;
+        }
         had_entries = true;
-        if try_unlink(dir, name)? {
-            return Ok(());
+
+        match unlinkat(dir, name, AtFlags::empty()) {
+            Err(Errno::ISDIR) if level == MAX_DEPTH => move_to_top(dir, name, top, spare_names)?,
+            Err(Errno::ISDIR) => {
+                let subdir = File::from(openat(dir, name, OPEN_FLAGS, Mode::empty())?);
+                remove_entries(&subdir, level + 1, top, spare_names)?;
+                ignore_not_found(unlinkat(dir, name, AtFlags::REMOVEDIR))?;
+            }
+            result => ignore_not_found(result)?,
         }
-        if level == MAX_DEPTH {
-            return move_to_top(dir, name, top, spare_names);
-        }
-        let subdir = File::from(openat(dir, name, OPEN_FLAGS, Mode::empty())?);
-        remove_entries(&subdir, level + 1, top, spare_names)?;
-        ignore_not_found(unlinkat(dir, name, AtFlags::REMOVEDIR)).map(drop)
-    })?;
+    }
     Ok(had_entries)
 }
 
-fn for_each_entry(dir: &File, mut visit: impl FnMut(&CStr) -> io::Result<()>) -> io::Result<()> {
-    for entry in Dir::read_from(dir)? {
-        let entry = entry?;
-        if ![c".", c".."].contains(&entry.file_name()) {
-            visit(entry.file_name())?;
-        }
-    }
-    Ok(())
-}
-
-/// Unlinks an entry. Returns `false` if it is a directory.
-fn try_unlink(dir: &File, name: &CStr) -> io::Result<bool> {
-    match unlinkat(dir, name, AtFlags::empty()) {
-        Err(Errno::ISDIR) => Ok(false),
-        other => ignore_not_found(other),
-    }
-}
-
 /// Treats `ENOENT` as success because the entry may be removed concurrently.
-fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<bool> {
+fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<()> {
     match result {
-        Ok(()) | Err(Errno::NOENT) => Ok(true),
+        Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -92,7 +82,7 @@ fn move_to_top(
         match renameat(dir, name, top, &candidate) {
             // The name is taken; try the next one.
             Err(Errno::NOTEMPTY | Errno::EXIST | Errno::NOTDIR) => {}
-            other => return ignore_not_found(other).map(drop),
+            result => return ignore_not_found(result),
         }
     }
     Ok(())

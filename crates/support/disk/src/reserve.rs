@@ -25,25 +25,31 @@ const RELEASE_STEPS: u64 = 8;
 /// Restores the reserve in `dir` to its full size if enough disk space is available.
 pub fn refill(dir: &Path) -> io::Result<()> {
     let space = DiskSpace::measure(dir)?;
-    let target_size = (space.total_bytes / SIZE_DIVISOR).min(MAX_SIZE);
     let path = dir.join(FILE);
+
     // A copied file may be sparse, so its length can exceed its allocated size.
     let allocated = path.metadata().map_or(0, |file| file.len().min(file.blocks() * 512));
-    if allocated >= target_size
-        || space.level() >= Level::Critical
-        || space.free_bytes < 4 * (target_size - allocated)
-    {
+    let missing = full_size(&space).saturating_sub(allocated);
+    if missing == 0 || space.level() >= Level::Critical || space.free_bytes < 4 * missing {
         return Ok(());
     }
+
     let mut file = OpenOptions::new().create(true).append(true).open(&path)?;
-    let result = match fallocate(&file, FallocateFlags::empty(), allocated, target_size - allocated)
-    {
+    let result = match fallocate(&file, FallocateFlags::empty(), allocated, missing) {
         // The filesystem does not support `fallocate`; allocate by writing zeros instead.
-        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, target_size - allocated),
+        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(&mut file, missing),
         result => result.map_err(io::Error::from),
     };
-    // A failed attempt may have extended the file without allocating space.
-    result.inspect_err(|_| drop(file.set_len(allocated)))
+    if result.is_err() {
+        // A failed attempt may have extended the file without allocating space.
+        let _ = file.set_len(allocated);
+    }
+    result
+}
+
+/// Returns the size of a full reserve on a disk, in bytes.
+fn full_size(space: &DiskSpace) -> u64 {
+    (space.total_bytes / SIZE_DIVISOR).min(MAX_SIZE)
 }
 
 fn write_zeros(file: &mut File, mut bytes: u64) -> io::Result<()> {
@@ -63,12 +69,15 @@ pub fn with_reserved_space<T>(
     mut write: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
     loop {
-        match write() {
-            Err(error) if is_full(&error) => match find_reserve(path) {
-                Some(reserve) if release_step(&reserve).unwrap_or(false) => {}
-                _ => return Err(error),
-            },
+        let error = match write() {
+            Err(error) if is_full(&error) => error,
             result => return result,
+        };
+
+        let has_released =
+            find_reserve(path).is_some_and(|reserve| release_step(&reserve).unwrap_or(false));
+        if !has_released {
+            return Err(error);
         }
     }
 }
@@ -76,7 +85,8 @@ pub fn with_reserved_space<T>(
 /// Returns the number of bytes that can be written at `path`, including reserved space.
 pub fn writable_bytes(path: &Path) -> io::Result<u64> {
     let reserve = find_reserve(path).and_then(|reserve| reserve.metadata().ok());
-    Ok(DiskSpace::measure(path)?.free_bytes.saturating_add(reserve.map_or(0, |file| file.len())))
+    let reserved_bytes = reserve.map_or(0, |metadata| metadata.len());
+    Ok(DiskSpace::measure(path)?.free_bytes.saturating_add(reserved_bytes))
 }
 
 /// Finds the nearest reserve file in the ancestors of `path` on the same filesystem.
@@ -84,21 +94,19 @@ fn find_reserve(path: &Path) -> Option<PathBuf> {
     // For a relative path, the current directory may be the only existing ancestor.
     let existing =
         path.ancestors().chain([Path::new(".")]).find_map(|path| path.canonicalize().ok())?;
-    let reserves = existing.ancestors().map(|dir| dir.join(FILE));
-    let existing_metadata = existing.metadata().ok()?;
-    let mut reserves = reserves.filter_map(|path| Some((path.metadata().ok()?, path)));
-    let nearest =
-        reserves.find(|(file, _)| file.is_file() && file.dev() == existing_metadata.dev());
-    nearest.map(|(_, path)| path)
+    let device = existing.metadata().ok()?.dev();
+
+    existing.ancestors().map(|dir| dir.join(FILE)).find(|candidate| {
+        candidate.metadata().is_ok_and(|file| file.is_file() && file.dev() == device)
+    })
 }
 
 /// Shrinks the reserve by one step. Returns `false` if it was already empty.
 fn release_step(reserve: &Path) -> io::Result<bool> {
     let file = OpenOptions::new().write(true).open(reserve)?;
     let length = file.metadata()?.len();
-    let step = ((DiskSpace::measure(reserve)?.total_bytes / SIZE_DIVISOR).min(MAX_SIZE)
-        / RELEASE_STEPS)
-        .max(1);
+
+    let step = (full_size(&DiskSpace::measure(reserve)?) / RELEASE_STEPS).max(1);
     file.set_len(length.saturating_sub(step))?;
     Ok(length > 0)
 }

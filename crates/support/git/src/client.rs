@@ -122,12 +122,12 @@ async fn run_git(
     request: &GitRequest,
     limit: Duration,
 ) -> Result<GitResponse, SourceError> {
-    let response: Result<GitResponse, _> = process.call(request, limit).await;
-    let response = response.map_err(|SourceError { kind, message }| {
-        SourceError::new(kind, format!("failed to read {}: {message}", request.repository.url))
+    let response: GitResponse = process.call(request, limit).await.map_err(|error| {
+        SourceError::new(error.kind, format!("failed to read {}: {error}", request.repository.url))
     })?;
-    match is_commit_id(&response.commit) {
-        true => Ok(response),
-        false => Err(SourceError::new(ErrorKind::Internal, "git returned an invalid commit ID")),
+
+    if !is_commit_id(&response.commit) {
+        return Err(SourceError::new(ErrorKind::Internal, "git returned an invalid commit ID"));
     }
+    Ok(response)
 }

@@ -29,9 +29,9 @@ pub fn apply(cpu_seconds: u64) -> io::Result<()> {
         (Resource::RLIMIT_CPU, cpu_seconds),
         (Resource::RLIMIT_CORE, 0),
     ] {
-        let hard = getrlimit(resource)?.1;
+        let (_, hard) = getrlimit(resource)?;
         // The soft limit on CPU time sends SIGXCPU, which identifies the cause. The hard limit sends SIGKILL.
-        let margin = u64::from(resource == Resource::RLIMIT_CPU);
+        let margin = if resource == Resource::RLIMIT_CPU { 1 } else { 0 };
         setrlimit(resource, hard.min(max), hard.min(max + margin))?;
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -56,10 +57,12 @@ impl Process {
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
         command.envs(environment.iter().cloned());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
         let action = format!("start {}", program.display());
         let mut child = command.spawn().map_err(|error| SourceError::internal(&action, error))?;
-        let streams = child.stdin.take().zip(child.stdout.take());
-        let (input, output) = streams.ok_or_else(|| SourceError::internal(&action, "no pipes"))?;
+        let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
+            return Err(SourceError::internal(&action, "no pipes"));
+        };
         Ok(Self { child, input, output })
     }
 
@@ -72,10 +75,11 @@ impl Process {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        let invalid = |error| SourceError::internal("encode the request", error);
-        let frame = serde_json::to_vec(request).map_err(invalid)?;
+        let frame = serde_json::to_vec(request)
+            .map_err(|error| SourceError::internal("encode the request", error))?;
         let prefix = encode_length(&frame).map_err(SourceError::invalid_content)?;
         let message = [&prefix[..], &frame].concat();
+
         // If the process has exited, reading the response reports the cause.
         let _ = timeout(limit, self.input.write_all(&message)).await;
         self.read_response(limit).await
@@ -87,7 +91,14 @@ impl Process {
         limit: Duration,
         parse: fn(&[u8]) -> io::Result<T>,
     ) -> Result<T, SourceError> {
-        decode(self.read_frame(limit).await?, parse).await
+        let frame = self.read_frame(limit).await?;
+
+        let result = if frame.len() <= MAX_INLINE_FRAME_LEN {
+            parse(&frame)
+        } else {
+            spawn_blocking(move || parse(&frame)).await.unwrap_or_else(|error| Err(error.into()))
+        };
+        result.map_err(|error| SourceError::internal("decode the response", error))
     }
 
     /// Waits until the process has exited successfully.
@@ -106,6 +117,8 @@ impl Process {
     {
         let response: Result<T, SourceError> =
             self.read_with(limit, |frame| Ok(serde_json::from_slice(frame)?)).await?;
+
+        // The message can quote a hostile repository or server.
         response.map_err(|mut error| {
             truncate_middle(&mut error.message, MAX_ERROR_BYTES);
             SourceError::new(error.kind, escape_control(&error.message))
@@ -120,6 +133,7 @@ impl Process {
             let mut frame = vec![0; decode_length(prefix)?];
             self.output.read_exact(&mut frame).await.map(|_| frame)
         };
+
         match timeout(limit, read).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -135,19 +149,14 @@ impl Process {
 
     /// Describes the exit of a process that did not respond.
     async fn exit_error(&mut self) -> SourceError {
-        let mut output = Vec::new();
-        if let Some(stderr) = self.child.stderr.take() {
-            let _ =
-                timeout(EXIT_TIMEOUT, stderr.take(MAX_OUTPUT_BYTES).read_to_end(&mut output)).await;
-        }
-        let output = String::from_utf8_lossy(&output);
-        let output = escape_single_line(output.trim());
+        let stderr = self.read_stderr().await;
+        let output = escape_single_line(stderr.trim());
         let Ok(Ok(status)) = timeout(EXIT_TIMEOUT, self.child.wait()).await else {
             return SourceError::internal("read the files", output);
         };
-        let signal = std::os::unix::process::ExitStatusExt::signal(&status);
+
         // A failed allocation or stack overflow aborts, and the CPU time limit sends SIGXCPU. The sender of SIGKILL is unknown.
-        match signal.and_then(|signal| Signal::try_from(signal).ok()) {
+        match status.signal().and_then(|signal| Signal::try_from(signal).ok()) {
             Some(Signal::SIGABRT | Signal::SIGSEGV | Signal::SIGXCPU) => {
                 SourceError::invalid_content(format!(
                     "the stack is too complex: reading it was terminated ({status}); the limits \
@@ -158,6 +167,16 @@ impl Process {
             _ => SourceError::internal("read the files", format!("{output} ({status})")),
         }
     }
+
+    /// Returns the start of the standard error output, as far as it arrives within the timeout.
+    async fn read_stderr(&mut self) -> String {
+        let mut output = Vec::new();
+        if let Some(stderr) = self.child.stderr.take() {
+            let mut stderr = stderr.take(MAX_OUTPUT_BYTES);
+            let _ = timeout(EXIT_TIMEOUT, stderr.read_to_end(&mut output)).await;
+        }
+        String::from_utf8_lossy(&output).into_owned()
+    }
 }
 
 impl Drop for Process {
@@ -167,15 +186,4 @@ impl Drop for Process {
             let _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
         }
     }
-}
-
-async fn decode<T: Send + 'static>(
-    frame: Vec<u8>,
-    parse: fn(&[u8]) -> io::Result<T>,
-) -> Result<T, SourceError> {
-    let result = match frame.len() {
-        ..=MAX_INLINE_FRAME_LEN => parse(&frame),
-        _ => spawn_blocking(move || parse(&frame)).await.unwrap_or_else(|error| Err(error.into())),
-    };
-    result.map_err(|error| SourceError::internal("decode the response", error))
 }

@@ -82,13 +82,15 @@ impl Channel {
     /// Opens the standard input and output.
     pub fn open() -> io::Result<Self> {
         let input = io::stdin().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { input, output: io::stdout().as_fd().try_clone_to_owned()?.into() })
+        let output = io::stdout().as_fd().try_clone_to_owned()?.into();
+        Ok(Self { input, output })
     }
 
     /// Reads a request. Fails with `UnexpectedEof` if the daemon has closed the connection.
     pub fn read<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let mut prefix = [0; 4];
         self.input.read_exact(&mut prefix)?;
+
         let mut frame = vec![0; decode_length(prefix)?];
         self.input.read_exact(&mut frame)?;
         Ok(serde_json::from_slice(&frame)?)
@@ -107,13 +109,19 @@ impl Channel {
 }
 
 pub(crate) fn encode_length(frame: &[u8]) -> io::Result<[u8; 4]> {
-    let prefix = u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes();
-    decode_length(prefix).map(|_| prefix)
+    check_length(frame.len())?;
+    Ok(u32::try_from(frame.len()).unwrap_or(u32::MAX).to_be_bytes())
 }
 
 pub(crate) fn decode_length(prefix: [u8; 4]) -> io::Result<usize> {
-    match u32::from_be_bytes(prefix) as usize {
-        length @ ..=MAX_FRAME_LEN => Ok(length),
-        _ => Err(io::Error::other(format!("a message exceeds {} MiB", MAX_FRAME_LEN >> 20))),
+    let length = u32::from_be_bytes(prefix) as usize;
+    check_length(length)?;
+    Ok(length)
+}
+
+fn check_length(length: usize) -> io::Result<()> {
+    if length > MAX_FRAME_LEN {
+        return Err(io::Error::other(format!("a message exceeds {} MiB", MAX_FRAME_LEN >> 20)));
     }
+    Ok(())
 }

@@ -54,6 +54,7 @@ impl Repository {
                 self.git_ref
             )));
         }
+
         match &self.credentials {
             Some(key) if url.is_ssh() && !key.is_private_key() => {
                 Err(invalid("the credentials for an SSH URL must be a private key"))

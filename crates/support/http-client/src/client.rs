@@ -142,7 +142,11 @@ impl Client {
         if options.follow == Follow::Nothing && !self.is_origin(target) {
             return Err(Error::OtherOrigin { host: host_and_port(target) });
         }
-        let proxy = options.proxies.select(target).filter(|_| options.unix_socket.is_none());
+
+        let proxy = match options.unix_socket {
+            Some(_) => None,
+            None => options.proxies.select(target),
+        };
         addresses.check_in_advance(target, proxy.is_some()).await?;
 
         // The connection to a proxy can also use TLS.
@@ -171,8 +175,9 @@ impl Client {
         if let Some(path) = &options.unix_socket {
             builder = builder.unix_socket(path.clone());
         } else if let Some(proxy) = proxy {
-            let invalid = |_| Error::Invalid("invalid proxy URL".into());
-            builder = builder.proxy(reqwest::Proxy::all(proxy).map_err(invalid)?);
+            let proxy = reqwest::Proxy::all(proxy)
+                .map_err(|_| Error::Invalid("invalid proxy URL".into()))?;
+            builder = builder.proxy(proxy);
         } else if options.follow != Follow::Nothing {
             let resolver = Resolver { policy: addresses.clone(), target: target.clone() };
             builder = builder.dns_resolver(resolver);

@@ -22,15 +22,14 @@ pub struct ProxySettings {
 impl ProxySettings {
     /// Reads the variables, in uppercase or lowercase. `ALL_PROXY` is the default for both proxies.
     pub fn from_env() -> Self {
-        let read = |name: &str| {
-            let names = [name.to_owned(), name.to_lowercase()];
-            names.iter().filter_map(|name| std::env::var(name).ok()).find(|value| !value.is_empty())
-        };
-        let proxy = |name: &str| read(name).or_else(|| read("ALL_PROXY")).unwrap_or_default();
         Self {
-            http: proxy("HTTP_PROXY"),
-            https: proxy("HTTPS_PROXY"),
-            no_proxy: read("NO_PROXY").unwrap_or_default(),
+            http: read_variable("HTTP_PROXY")
+                .or_else(|| read_variable("ALL_PROXY"))
+                .unwrap_or_default(),
+            https: read_variable("HTTPS_PROXY")
+                .or_else(|| read_variable("ALL_PROXY"))
+                .unwrap_or_default(),
+            no_proxy: read_variable("NO_PROXY").unwrap_or_default(),
         }
     }
 
@@ -64,6 +63,14 @@ impl ProxySettings {
         let origin = target.origin().ascii_serialization().parse::<http::Uri>();
         origin.is_ok_and(|origin| matcher.intercept(&origin).is_none())
     }
+}
+
+/// Returns the value of `name` or else of its lowercase form. An empty value counts as unset.
+fn read_variable(name: &str) -> Option<String> {
+    [name, &name.to_lowercase()]
+        .into_iter()
+        .filter_map(|name| std::env::var(name).ok())
+        .find(|value| !value.is_empty())
 }
 
 fn is_loopback(url: &Url) -> bool {

@@ -159,9 +159,9 @@ impl Request {
 
         for _ in 0..=MAX_REDIRECTS {
             let response = send_once(&client, head.clone(), bytes.clone().into(), deadline).await?;
-            let location = redirect_location(&response).filter(|_| client.follows_redirects());
-            let Some(location) = location else {
-                return Ok(Response::new(response, is_within_origin));
+            let location = match redirect_location(&response) {
+                Some(location) if client.follows_redirects() => location,
+                _ => return Ok(Response::new(response, is_within_origin)),
             };
 
             head.redirect(response.status(), location, &mut bytes)?;

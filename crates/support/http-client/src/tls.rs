@@ -116,8 +116,10 @@ impl ParsedTls {
             return;
         }
 
-        let load = || rustls_platform_verifier::Verifier::new(PROVIDER.clone());
-        let loaded = tokio::task::spawn_blocking(load).await;
+        let loaded = tokio::task::spawn_blocking(|| {
+            rustls_platform_verifier::Verifier::new(PROVIDER.clone())
+        })
+        .await;
 
         let mut roots = SYSTEM_ROOTS.lock();
         let verifier = match loaded {

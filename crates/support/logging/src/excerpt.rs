@@ -14,6 +14,7 @@ pub fn excerpt(text: impl AsRef<[u8]>) -> String {
     // Drop the last character if truncation split it.
     let trimmed =
         if is_truncated { prefix.trim_end_matches(char::REPLACEMENT_CHARACTER) } else { &prefix };
+
     let mut excerpt = String::with_capacity(trimmed.len());
     for ch in trimmed.chars() {
         if ch.is_control() {
@@ -22,6 +23,7 @@ pub fn excerpt(text: impl AsRef<[u8]>) -> String {
             excerpt.push(ch);
         }
     }
+
     if is_truncated {
         excerpt.push('…');
     }

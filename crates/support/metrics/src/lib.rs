@@ -84,10 +84,10 @@ impl Metric {
         names: [&'static str; N],
         samples: impl IntoIterator<Item = ([V; N], f64)>,
     ) -> Self {
-        let labels = |values: [V; N]| -> Labels {
-            names.into_iter().zip(values.iter().map(ToString::to_string)).collect()
-        };
-        self.samples.extend(samples.into_iter().map(|(values, sample)| (labels(values), sample)));
+        for (values, value) in samples {
+            let labels = names.into_iter().zip(values.iter().map(ToString::to_string)).collect();
+            self.samples.push((labels, value));
+        }
         self
     }
 
@@ -97,8 +97,10 @@ impl Metric {
     }
 
     fn encode(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        // The encoder appends the suffix to the samples of a counter.
         let name = self.name.strip_suffix(COUNTER_SUFFIX).unwrap_or(self.name);
         let mut family = encoder.encode_descriptor(name, self.help, None, self.kind)?;
+
         for (labels, value) in &self.samples {
             if labels.is_empty() {
                 self.encode_value(&mut family, *value)?;
@@ -106,8 +108,9 @@ impl Metric {
                 self.encode_value(&mut family.encode_family(labels)?, *value)?;
             }
         }
+
         for (labels, Histogram { sum, buckets }) in &self.histograms {
-            let count = buckets.iter().fold(0, |total: u64, bucket| total.saturating_add(bucket.1));
+            let count = buckets.iter().map(|(_, count)| *count).fold(0, u64::saturating_add);
             let mut sample = family.encode_family(labels)?;
             sample.encode_histogram::<NoLabelSet>(*sum, count, buckets, None)?;
         }
@@ -134,8 +137,10 @@ impl Collector for MetricSet {
 
 /// Encodes `metrics` in the OpenMetrics text format.
 pub fn encode_text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
-    let (mut registry, mut output) = (Registry::default(), String::new());
+    let mut registry = Registry::default();
     registry.register_collector(Box::new(MetricSet(metrics)));
+
+    let mut output = String::new();
     encode(&mut output, &registry)?;
     Ok(output)
 }

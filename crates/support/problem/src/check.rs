@@ -177,7 +177,8 @@ impl Source {
         }
 
         let mut first_seen = self.first_seen.lock();
-        // A failed run is no evidence that a problem has ended.
+        // A failed run is no evidence that a problem has ended. If the next run finds the problem
+        // again, it must keep its start time.
         let mut current = if failure.is_some() { first_seen.clone() } else { HashMap::new() };
         for problem in report.problems.iter_mut().filter(|problem| problem.started_at.is_none()) {
             let key = [problem.code.clone(), problem.subject(), problem.occurrence.clone()];
@@ -185,13 +186,16 @@ impl Source {
             problem.started_at = Some(from_nanos(started_at));
             current.insert(key, started_at);
         }
+
         *first_seen = current;
         report
     }
 
     fn declares_all(&self, report: &Report) -> bool {
-        let is_declared = |code: &str| self.kinds.iter().any(|kind| kind.code == code);
-        report.problems.iter().all(|problem| is_declared(&problem.code))
+        report
+            .problems
+            .iter()
+            .all(|problem| self.kinds.iter().any(|kind| kind.code == problem.code))
     }
 }
 

@@ -99,6 +99,7 @@ impl<P: Protocol> Client<P> {
         let result = send_message(&mut self.stream, request, fds)
             .and_then(|()| receive_message::<P::Response>(&mut self.stream));
         self.failure = result.as_ref().err().map(io::Error::kind);
+
         let (response, fds) = result?;
         match P::error(&response) {
             Some(message) => Err(io::Error::other(message)),
@@ -109,12 +110,14 @@ impl<P: Protocol> Client<P> {
     /// Stops the process and waits until it no longer accepts connections.
     pub fn stop(mut self) -> io::Result<()> {
         self.is_dropped.store(true, Ordering::Relaxed);
+
         // The process may exit before it responds.
         if let Err(error) = self.call(&P::STOP, &[])
             && !is_disconnected(&error)
         {
             return Err(with_context(&format!("failed to stop {}", P::BINARY), &error));
         }
+
         let deadline = Instant::now() + TIMEOUT;
         while UnixStream::connect(&self.socket_path).is_ok() {
             if Instant::now() > deadline {
@@ -141,17 +144,18 @@ impl<P: Protocol> Client<P> {
     /// Checks the liveness of the process on a background thread. Calls `on_close` when the process
     /// exits, is killed or closes the connection.
     pub(crate) fn watch(&self, on_close: impl FnOnce() + Send + 'static) -> io::Result<()> {
-        let (stream, is_dropped) = (self.stream.try_clone()?, self.is_dropped.clone());
+        let stream = self.stream.try_clone()?;
+        let is_dropped = self.is_dropped.clone();
         let socket_path = self.socket_path.clone();
         let probe = Self::probe()?;
 
-        let watch = move || {
+        thread::Builder::new().name("helper-watch".to_owned()).spawn(move || {
             check_until_hangup(&stream, &socket_path, &probe);
             if !is_dropped.load(Ordering::Relaxed) {
                 on_close();
             }
-        };
-        thread::Builder::new().name("helper-watch".to_owned()).spawn(watch).map(drop)
+        })?;
+        Ok(())
     }
 }
 
@@ -178,13 +182,26 @@ fn check_until_hangup(control: &UnixStream, socket_path: &Path, probe: &Probe) {
 
     // A failure is treated as a hangup, after which the daemon reconnects.
     while let Ok(false) = liveness::wait_for(control, PollFlags::RDHUP, CHECK_INTERVAL) {
-        let stream = connection.take().map_or_else(|| open_stream(socket_path), Ok);
-        match stream.and_then(|mut stream| probe.check(&mut stream).map(|()| stream)) {
+        match check_once(connection.take(), socket_path, probe) {
             Ok(stream) => connection = Some(stream),
             Err(error) if is_disconnected(&error) => {}
             Err(error) => tracing::warn!(%error, "failed to check {}", probe.binary),
         }
     }
+}
+
+/// Checks the process on `connection`, or on a new one. Returns the connection for the next check.
+fn check_once(
+    connection: Option<UnixStream>,
+    socket_path: &Path,
+    probe: &Probe,
+) -> io::Result<UnixStream> {
+    let mut stream = match connection {
+        Some(stream) => stream,
+        None => open_stream(socket_path)?,
+    };
+    probe.check(&mut stream)?;
+    Ok(stream)
 }
 
 /// Returns whether `error` indicates that the process is not running.

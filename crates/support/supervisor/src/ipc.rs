@@ -27,6 +27,7 @@ pub fn listen(path: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
     Ok(listener)
@@ -39,16 +40,21 @@ pub fn send_message(
     fds: &[BorrowedFd<'_>],
 ) -> io::Result<()> {
     let body = Zeroizing::new(serde_json::to_vec(message)?);
-    let length = u32::try_from(body.len()).ok().filter(|length| *length <= MAX_MESSAGE_SIZE);
-    let length = length.ok_or(io::ErrorKind::FileTooLarge)?.to_be_bytes();
+    let prefix = match u32::try_from(body.len()) {
+        Ok(length) if length <= MAX_MESSAGE_SIZE => length.to_be_bytes(),
+        _ => return Err(io::ErrorKind::FileTooLarge.into()),
+    };
+
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !fds.is_empty() && !control.push(SendAncillaryMessage::ScmRights(fds)) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
-    let buffers = [IoSlice::new(&length)];
+
+    // The descriptors travel with the first bytes of the prefix. The rest needs only plain writes.
+    let buffers = [IoSlice::new(&prefix)];
     let sent = retry_on_intr(|| sendmsg(&*stream, &buffers, &mut control, SendFlags::NOSIGNAL))?;
-    stream.write_all(&length[sent..])?;
+    stream.write_all(&prefix[sent..])?;
     stream.write_all(&body)
 }
 
@@ -56,27 +62,31 @@ pub fn send_message(
 pub fn receive_message<T: DeserializeOwned>(
     stream: &mut UnixStream,
 ) -> io::Result<(T, Vec<OwnedFd>)> {
-    let mut length = [0; 4];
+    let mut prefix = [0; 4];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FDS))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    let buffers = &mut [IoSliceMut::new(&mut length)];
+    let buffers = &mut [IoSliceMut::new(&mut prefix)];
+
     // The kernel does not restart a call on a socket with a timeout after a signal such as SIGCHLD.
-    let receive = || recvmsg(&*stream, buffers, &mut control, RecvFlags::CMSG_CLOEXEC);
-    let received = retry_on_intr(receive)?.bytes;
+    let received =
+        retry_on_intr(|| recvmsg(&*stream, buffers, &mut control, RecvFlags::CMSG_CLOEXEC))?.bytes;
     if received == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
+
     let mut fds = Vec::new();
     for message in control.drain() {
         if let RecvAncillaryMessage::ScmRights(rights) = message {
             fds.extend(rights);
         }
     }
-    stream.read_exact(&mut length[received..])?;
-    let length = u32::from_be_bytes(length);
+
+    stream.read_exact(&mut prefix[received..])?;
+    let length = u32::from_be_bytes(prefix);
     if length > MAX_MESSAGE_SIZE {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
+
     let mut body = Zeroizing::new(vec![0; length as usize]);
     stream.read_exact(&mut body)?;
     Ok((serde_json::from_slice(&body)?, fds))

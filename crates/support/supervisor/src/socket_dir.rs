@@ -20,10 +20,15 @@ pub fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
-    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    let is_socket =
-        |path: &PathBuf| path.extension().is_some_and(|extension| extension == EXTENSION);
-    paths.filter(|path| path.as_ref().map_or(true, is_socket)).collect()
+
+    let mut sockets = Vec::new();
+    for entry in entries {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == EXTENSION) {
+            sockets.push(path);
+        }
+    }
+    Ok(sockets)
 }
 
 /// Removes a control socket if it exists.
@@ -36,8 +41,12 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Stops all processes with a control socket in `dir` and waits for them to exit.
 pub fn stop_all<P: Protocol>(dir: &Path) -> io::Result<()> {
-    list(dir)?.iter().try_for_each(|path| match Client::<P>::connect_checked(path) {
-        Err(error) if is_disconnected(&error) => remove(path),
-        client => client?.stop(),
-    })
+    for path in list(dir)? {
+        match Client::<P>::connect_checked(&path) {
+            Ok(client) => client.stop()?,
+            Err(error) if is_disconnected(&error) => remove(&path)?,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }

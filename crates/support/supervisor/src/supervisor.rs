@@ -46,8 +46,10 @@ impl Supervisor {
 
     /// Returns the identity of the installed binary. A process that reports a different one is outdated.
     pub fn binary_id(&self) -> io::Result<BinaryId> {
-        let binary = self.command.first().map(Path::new);
-        Ok(binary.map(BinaryId::from_path).transpose()?.unwrap_or_default())
+        match self.command.first() {
+            Some(binary) => BinaryId::from_path(Path::new(binary)),
+            None => Ok(BinaryId::default()),
+        }
     }
 
     /// Connects to a running process. Returns `None` if no process listens at `socket_path`, or if
@@ -83,12 +85,15 @@ impl Supervisor {
     pub fn start<P: Protocol>(&mut self, socket_path: &Path) -> io::Result<Client<P>> {
         let uptime = self.started_at.take().map(|started_at| started_at.elapsed());
         thread::sleep(self.restart_delay(uptime));
+
         let mut child = self.spawn::<P>(socket_path)?;
         let result = self.wait_until_ready(&mut child, socket_path);
         match result {
             Ok(_) => self.started_at = Some(Instant::now()),
             Err(_) => child.kill()?,
         }
+
+        // Whenever the process exits, it must be reaped so that it does not remain as a zombie.
         thread::Builder::new().name("helper-reaper".to_owned()).spawn(move || child.wait())?;
         result
     }
@@ -116,11 +121,15 @@ impl Supervisor {
         let Some((binary, args)) = self.command.split_first() else {
             return Err(io::Error::other(format!("no {} binary is configured", P::BINARY)));
         };
-        socket_path.parent().map(fs::create_dir_all).transpose()?;
+        if let Some(dir) = socket_path.parent() {
+            fs::create_dir_all(dir)?;
+        }
+
         let mut command = Command::new(binary);
         command.args(args).arg(socket_path).stdin(Stdio::null());
         // Only the daemon communicates with the service manager.
         command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_PID").env_remove("WATCHDOG_USEC");
+
         (self.spawn)(command)
             .map_err(|error| with_context(&format!("failed to start {}", binary.display()), &error))
     }
@@ -130,7 +139,8 @@ impl Supervisor {
         child: &mut Child,
         socket_path: &Path,
     ) -> io::Result<Client<P>> {
-        let (binary, deadline) = (P::BINARY, Instant::now() + TIMEOUT);
+        let binary = P::BINARY;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some(client) = self.watch(Client::connect(socket_path))? {
                 return Ok(client);

@@ -13,6 +13,7 @@ fn main() -> ExitCode {
         eprintln!("{USAGE}");
         return ExitCode::from(64);
     };
+
     // Only fails if this process is already a session leader.
     let _ = rustix::process::setsid();
     match swarm_supervisor::socket_keeper::process::run(Path::new(control_path)) {

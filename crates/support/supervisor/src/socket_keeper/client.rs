@@ -13,8 +13,12 @@ impl Client<Request> {
     /// Returns the stored socket for `path`, or `None` if no socket is stored or the path now refers to a different file.
     pub fn fetch(&mut self, path: &Path) -> io::Result<Option<UnixListener>> {
         let (response, fds) = self.call(&Request::Take { path: path.to_owned() }, &[])?;
+
         let is_current = response.file.is_some() && FileId::from_path(path).ok() == response.file;
-        Ok(fds.into_iter().next().filter(|_| is_current).map(UnixListener::from))
+        if !is_current {
+            return Ok(None);
+        }
+        Ok(fds.into_iter().next().map(UnixListener::from))
     }
 
     /// Stores a duplicate of `listener`, which is bound to `path`, in the keeper process.

@@ -66,16 +66,18 @@ pub fn run(control: &Path) -> io::Result<()> {
 }
 
 fn serve(control: &Path, grace_period: Duration) -> io::Result<()> {
-    let control_socket = crate::ipc::listen(control)?;
+    let control_listener = crate::ipc::listen(control)?;
     let file = FileId::from_path(control)?;
+
     let mut keeper = SocketKeeper {
-        control_listener: control_socket,
+        control_listener,
         peers: Vec::new(),
         disconnected_at: Instant::now(),
         stored: BTreeMap::new(),
         grace_period,
     };
     while keeper.handle_next_event()? {}
+
     // Another process may have replaced the control socket.
     if FileId::from_path(control).ok() == Some(file) {
         std::fs::remove_file(control)?;
@@ -95,8 +97,10 @@ impl SocketKeeper {
             }
             Event::PeerReadable(index) => return Ok(self.handle_peer(index)),
             Event::ClientWaiting(path) => {
-                // Ignore errors, because the client may have disconnected.
-                let _ = self.stored.get(&path).map(|stored| reject_client(&stored.listener));
+                if let Some(stored) = self.stored.get(&path) {
+                    // Ignore errors, because the client may have disconnected.
+                    let _ = reject_client(&stored.listener);
+                }
             }
             Event::Timeout => {}
         }
@@ -110,6 +114,7 @@ impl SocketKeeper {
         if user != Ok(geteuid()) {
             return;
         }
+
         if self.peers.len() >= MAX_PEERS {
             let Some(idle) = self.peers.iter().position(|peer| !peer.is_daemon) else { return };
             self.peers.remove(idle);
@@ -124,35 +129,46 @@ impl SocketKeeper {
     /// Handles a request from the peer at `index`. Returns `false` on shutdown.
     fn handle_peer(&mut self, index: usize) -> bool {
         let Some(peer) = self.peers.get_mut(index) else { return true };
-        handle_request(peer, &mut self.stored).unwrap_or_else(|_| {
-            if self.peers.remove(index).is_daemon {
-                self.disconnected_at = Instant::now();
-            }
-            true
-        })
+        if let Ok(keep_running) = handle_request(peer, &mut self.stored) {
+            return keep_running;
+        }
+
+        // The peer has disconnected or sent an invalid request.
+        let peer = self.peers.remove(index);
+        if peer.is_daemon {
+            self.disconnected_at = Instant::now();
+        }
+        true
     }
 
     fn next_event(&self) -> io::Result<Event> {
-        let timeout = (!self.has_daemon())
-            .then(|| self.grace_period.saturating_sub(self.disconnected_at.elapsed()));
-        let is_grace_expired = timeout.is_some_and(|timeout| timeout.is_zero());
-        let watched_paths: Vec<&PathBuf> =
-            self.stored.keys().filter(|_| is_grace_expired).collect();
-        let listeners =
-            watched_paths.iter().filter_map(|path| Some(self.stored.get(*path)?.listener.as_fd()));
-        let peers = self.peers.iter().map(|peer| peer.stream.as_fd());
-        let fds: Vec<BorrowedFd<'_>> =
-            std::iter::once(self.control_listener.as_fd()).chain(peers).chain(listeners).collect();
-        let Some(ready) = first_ready(&fds, timeout.filter(|_| !is_grace_expired))? else {
-            return Ok(Event::Timeout);
-        };
-        Ok(match ready.checked_sub(1) {
-            None => Event::ControlConnection,
-            Some(index) if index < self.peers.len() => Event::PeerReadable(index),
-            Some(index) => watched_paths
-                .get(index - self.peers.len())
-                .map_or(Event::Timeout, |path| Event::ClientWaiting((*path).clone())),
-        })
+        // `events[i]` occurs when `fds[i]` is ready.
+        let mut fds = vec![self.control_listener.as_fd()];
+        let mut events = vec![Event::ControlConnection];
+        for (index, peer) in self.peers.iter().enumerate() {
+            fds.push(peer.stream.as_fd());
+            events.push(Event::PeerReadable(index));
+        }
+
+        // During the grace period, clients stay in the backlog for the next daemon to accept. Only
+        // afterwards does the keeper watch the stored sockets, in order to reject them.
+        let mut timeout = None;
+        if !self.has_daemon() {
+            let remaining = self.grace_period.saturating_sub(self.disconnected_at.elapsed());
+            if remaining.is_zero() {
+                for (path, stored) in &self.stored {
+                    fds.push(stored.listener.as_fd());
+                    events.push(Event::ClientWaiting(path.clone()));
+                }
+            } else {
+                timeout = Some(remaining);
+            }
+        }
+
+        match first_ready(&fds, timeout)? {
+            Some(index) => Ok(events.swap_remove(index)),
+            None => Ok(Event::Timeout),
+        }
     }
 }
 
@@ -163,20 +179,23 @@ fn handle_request(
     stored: &mut BTreeMap<PathBuf, StoredSocket>,
 ) -> io::Result<bool> {
     let (request, mut fds) = crate::ipc::receive_message::<Request>(&mut peer.stream)?;
+
     let mut response = Response::default();
     let mut fd: Option<BorrowedFd<'_>> = None;
     match request {
         Request::Shutdown => return Ok(false),
         Request::Take { path } => {
-            let stored = stored.get(&path);
-            response.file = stored.map(|stored| stored.file_id);
-            fd = stored.map(|stored| stored.listener.as_fd());
+            if let Some(socket) = stored.get(&path) {
+                response.file = Some(socket.file_id);
+                fd = Some(socket.listener.as_fd());
+            }
         }
         Request::Store { path, file: file_id } => {
             let listener = fds.pop().ok_or(ErrorKind::InvalidData)?;
             stored.insert(path, StoredSocket { file_id, listener: listener.into() });
         }
     }
+
     peer.is_daemon = true;
     crate::ipc::send_message(&mut peer.stream, &response, fd.as_slice())?;
     Ok(true)
@@ -189,6 +208,7 @@ fn first_ready(fds: &[BorrowedFd<'_>], timeout: Option<Duration>) -> io::Result<
         tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
         tv_nsec: timeout.subsec_nanos().into(),
     });
+
     match poll(&mut polled, timeout.as_ref()) {
         Ok(_) => Ok(polled.iter().position(|fd| !fd.revents().is_empty())),
         Err(rustix::io::Errno::INTR) => Ok(None),
@@ -202,6 +222,7 @@ fn reject_client(listener: &UnixListener) -> io::Result<()> {
     client.set_nonblocking(false)?;
     client.set_read_timeout(Some(IO_TIMEOUT))?;
     client.set_write_timeout(Some(IO_TIMEOUT))?;
+
     // Read the request first, because clients treat an early response as a broken connection.
     let _ = client.read(&mut [0; 4096])?;
     client.write_all(UNAVAILABLE_RESPONSE.as_bytes())
