@@ -110,7 +110,7 @@ fn compare(kind: Kind, config: &Value, expected: &Creation, actual: &Creation) -
         {
             Vec::new()
         }
-        // The following two differences are listed in `docs/guide/docker-differences.md`.
+        // The following two differences are listed in `docs/reference/docker-differences.md`.
         (Creation::Accepted(_), Creation::Rejected { status: 400, .. })
             if config["Volumes"]["/"].is_object() =>
         {

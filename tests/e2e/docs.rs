@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::demo;
 
-const FIRST_PAGE: &str = "docs/guide/first-cluster.md";
+const FIRST_PAGE: &str = "docs/tutorials/first-cluster.md";
 /// Prefix of the first line of a YAML block in the guide. The rest of the line is the file name.
 const FILE_NAME_PREFIX: &str = "# ";
 
@@ -122,31 +122,31 @@ fn readme_commands_succeed() {
 #[ignore = "needs root, curl"]
 fn services_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/guide/services.md", &cluster);
-    run_page("docs/guide/http-routes.md", &cluster);
-    run_page("docs/guide/scale-to-zero.md", &cluster);
-    run_page("docs/guide/certificates.md", &cluster);
+    run_page("docs/how-to/services.md", &cluster);
+    run_page("docs/how-to/http-routes.md", &cluster);
+    run_page("docs/how-to/scale-to-zero.md", &cluster);
+    run_page("docs/how-to/certificates.md", &cluster);
 }
 
 #[test]
 #[ignore = "needs root"]
 fn placement_guide_commands_succeed() {
-    run_page("docs/guide/placement.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/how-to/placement.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn networks_guide_commands_succeed() {
-    run_page("docs/guide/networks.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/how-to/networks.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn stacks_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/guide/stacks.md", &cluster);
-    run_page("docs/guide/single-host-files.md", &cluster);
-    let output = run_page("docs/guide/compose-projects.md", &cluster);
+    run_page("docs/how-to/stacks.md", &cluster);
+    run_page("docs/how-to/single-host-files.md", &cluster);
+    let output = run_page("docs/how-to/compose-projects.md", &cluster);
     let (_, pruned) = output.split_once("--prune").unwrap();
     let (pruned, removed) = pruned.split_once("stack rm").unwrap();
     assert!(pruned.contains("blog_shell") && !removed.contains("blog_shell"), "{output}");
@@ -157,7 +157,7 @@ fn stacks_guide_commands_succeed() {
 fn volumes_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.load_busybox("w1");
-    let output = run_page("docs/guide/volumes.md", &cluster);
+    let output = run_page("docs/how-to/volumes.md", &cluster);
     assert!(output.contains("restored backup"), "{output}");
 }
 
@@ -165,21 +165,21 @@ fn volumes_guide_commands_succeed() {
 #[ignore = "needs root, docker-registry"]
 fn images_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/guide/images.md", &cluster);
-    run_page("docs/guide/registry.md", &cluster);
+    run_page("docs/how-to/images.md", &cluster);
+    run_page("docs/how-to/registry.md", &cluster);
 }
 
 #[test]
 #[ignore = "needs root"]
 fn docker_api_guide_commands_succeed() {
-    run_page("docs/guide/docker-api.md", &Cluster::with_busybox(1, 0));
+    run_page("docs/how-to/docker-api.md", &Cluster::with_busybox(1, 0));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn remote_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
-    run_page("docs/guide/remote.md", &cluster);
+    run_page("docs/how-to/remote.md", &cluster);
     // Audit events are committed in batches, at most once per second.
     support::eventually("the new client is in the audit log", || {
         let events = cluster.ctl("m1", &["audit"]).ok();
@@ -191,31 +191,31 @@ fn remote_guide_commands_succeed() {
 #[ignore = "needs root"]
 fn monitoring_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/guide/monitoring.md", &cluster);
-    run_page("docs/guide/notifications.md", &cluster);
+    run_page("docs/how-to/monitoring.md", &cluster);
+    run_page("docs/how-to/notifications.md", &cluster);
 }
 
 #[test]
 #[ignore = "needs root"]
 fn security_guide_commands_succeed() {
-    run_page("docs/guide/security.md", &Cluster::with_busybox(1, 1));
+    run_page("docs/how-to/security.md", &Cluster::with_busybox(1, 1));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn troubleshooting_guide_commands_succeed() {
-    let output = run_page("docs/guide/troubleshooting.md", &Cluster::with_busybox(3, 1));
+    let output = run_page("docs/how-to/troubleshooting.md", &Cluster::with_busybox(3, 1));
     assert!(output.contains("Recover cluster"), "{output}");
 }
 
 #[test]
 fn every_page_with_commands_has_test() {
     let source = include_str!("docs.rs");
-    for entry in std::fs::read_dir(workspace().join("docs/guide"))
+    for entry in std::fs::read_dir(workspace().join("docs/how-to"))
         .expect("failed to list guide directory")
         .flatten()
     {
-        let page = format!("docs/guide/{}", entry.file_name().display());
+        let page = format!("docs/how-to/{}", entry.file_name().display());
         let has_no_commands = commands(&read_page(&page)).is_empty();
         assert!(has_no_commands || source.contains(&format!("\"{page}\"")), "no test runs {page}");
     }
@@ -227,13 +227,13 @@ fn command_line_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 0);
     cluster.create_idle("web", "-p 8080:80");
     cluster.create_idle("shop_web", "--label com.docker.stack.namespace=shop");
-    run_page("docs/guide/command-line.md", &cluster);
+    run_page("docs/how-to/command-line.md", &cluster);
 }
 
 #[test]
 #[ignore = "needs root"]
 fn containers_guide_commands_succeed() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/guide/containers.md", &cluster);
-    run_page("docs/guide/logs.md", &cluster);
+    run_page("docs/how-to/containers.md", &cluster);
+    run_page("docs/how-to/logs.md", &cluster);
 }

@@ -53,7 +53,7 @@ fn normalize_mount(mount: &mut Value) {
     mount["Destination"] = format!("/{destination}").into();
 }
 
-/// Returns the paths of generated values and of the differences in `docs/guide/docker-differences.md`.
+/// Returns the paths of generated values and of the differences in `docs/reference/docker-differences.md`.
 fn ignored_prefixes(kind: Kind, config: &Value) -> Vec<&'static str> {
     let mut prefixes = match kind {
         Kind::Container => vec![

@@ -1,4 +1,4 @@
-//! Limits on what clients can consume. See `docs/guide/http-protocols.md`.
+//! Limits on what clients can consume. See `docs/reference/http-protocols.md`.
 
 use std::time::Duration;
 

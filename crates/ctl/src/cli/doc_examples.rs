@@ -8,7 +8,10 @@ use clap::error::ErrorKind;
 use super::Cli;
 
 const DOC_FILES: [&str; 2] = ["README.md", "deploy/demo/README.md"];
-const DOC_DIRS: [&str; 2] = ["docs", "docs/guide"];
+const DOC_DIRS: [&str; 5] =
+    ["docs", "docs/tutorials", "docs/how-to", "docs/concepts", "docs/reference"];
+/// Generated from the command definitions. Its usage lines are not commands.
+const CLI_REFERENCE: &str = "docs/reference/swarmctl.md";
 const COMMAND_PREFIX: &str = "swarmctl ";
 /// Shell operators that terminate a command.
 const SHELL_OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
@@ -51,6 +54,7 @@ fn doc_paths() -> Vec<PathBuf> {
     }
 
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
+    paths.retain(|path| !path.ends_with(CLI_REFERENCE));
     paths
 }
 

@@ -1,4 +1,4 @@
-//! Sends notifications as HTTP requests. The formats are documented in docs/guide/notifications.md.
+//! Sends notifications as HTTP requests. The formats are documented in docs/how-to/notifications.md.
 
 use std::time::Duration;
 

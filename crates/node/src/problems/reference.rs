@@ -14,7 +14,7 @@ const HEADER: &str = "\
 # Problems
 
 This page is generated from the registered checks. `swarmctl doctor`, the web UI, the metric
-`swarm_problems` and [notifications](../guide/notifications.md) show these problems.
+`swarm_problems` and [notifications](../how-to/notifications.md) show these problems.
 
 The severities `error`, `warning` and `unknown` make `doctor` fail, and a `note` does not. An
 `event` may be over, so only notifications report it. A problem that is checked on demand needs

@@ -20,7 +20,7 @@ pub const DEPLOY_KEYS: &[Key] = &[
     supported("services.*.deploy.update_config.order"),
     supported_with_note(
         "services.*.deploy.update_config.x-canary",
-        "true or a map; see [canary releases](guide/canary.md)",
+        "true or a map; see [canary releases](how-to/canary.md)",
     ),
     supported_with_note(
         "services.*.deploy.update_config.x-canary.steps",

@@ -6,7 +6,7 @@ use super::{Key, supported_with_note};
 pub(super) const KEYS: &[Key] = &[
     supported_with_note(
         "services.*.x-http",
-        "[HTTP routes](guide/http-routes.md): a string, a map, or a list",
+        "[HTTP routes](how-to/http-routes.md): a string, a map, or a list",
     ),
     supported_with_note("services.*.deploy.x-http", "same as x-http of the service"),
     supported_with_note(
