@@ -1,239 +1,290 @@
-//! Runs every line that starts with `$ ` in the README and the guide.
+//! Runs the commands of the README, the tutorials and the how-to guides.
 //!
-//! Each page runs against a separate cluster. The first page is an exception, because its commands create the cluster.
+//! Starting a cluster is the main cost, so the pages of a topic share one. A page therefore removes
+//! its services, and one that changes the cluster's settings runs after those that it would affect.
+//! Pages mostly wait for the monitoring period of updates, so those that have no names or ports in
+//! common run in parallel.
+//!
+//! A test supplies only what a page names as a prerequisite, such as a Git repository.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+mod page;
+mod structure;
 
-use support::{Cluster, Outcome, binary, workspace};
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::thread;
+
+use support::{
+    Cluster, GitServer, Registry, SshHosts, eventually, find_tool, workspace,
+    write_planted_database,
+};
 use swarm_lab::Labs;
 use tempfile::TempDir;
 
-use crate::demo;
+use self::page::Page;
+use crate::managed_plugins::Rclone;
+use crate::{demo, provision, volume_plugins};
 
-const FIRST_PAGE: &str = "docs/tutorials/first-cluster.md";
-/// Prefix of the first line of a YAML block in the guide. The rest of the line is the file name.
-const FILE_NAME_PREFIX: &str = "# ";
+const TUTORIAL_LAB: &str = "tour";
 
-fn read_page(page: &str) -> String {
-    std::fs::read_to_string(workspace().join(page)).expect("failed to read page")
+/// Runs a page that has no prerequisites. Returns the commands and their output.
+fn run(path: &str, cluster: &Cluster) -> String {
+    Page::open(path).run(cluster)
 }
 
-/// Returns the code blocks with the given language, such as `console`.
-fn code_blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
-    let fence = format!("```{language}\n");
-    let sections = text.split(&fence).skip(1);
-    sections
-        .map(|rest| rest.split("\n```").next().expect("code block should have content"))
-        .collect()
-}
-
-/// Returns the commands in `console` blocks: the lines that start with `$ `.
-fn commands(text: &str) -> Vec<&str> {
-    let lines = code_blocks(text, "console").into_iter().flat_map(str::lines);
-    lines.filter_map(|line| line.strip_prefix("$ ")).collect()
-}
-
-/// Writes the commands to a single script, because they may depend on each other. The script prints each command and
-/// exits on the first failure.
-fn write_script(dir: &Path, commands: &[&str]) -> PathBuf {
-    let mut text = "set -o pipefail\nexec 2>&1\n".to_owned();
-    for command in commands {
-        text += &format!("echo; cat <<'EOF'\n$ {command}\nEOF\n{command} || exit\n");
+#[track_caller]
+fn assert_contains(output: &str, expected: &[&str]) {
+    for text in expected {
+        assert!(output.contains(text), "the output does not contain {text:?}");
     }
-    let path = dir.join("page.sh");
-    std::fs::write(&path, text).expect("failed to write script");
-    path
 }
 
-/// Runs a page's commands against a cluster, in a directory that contains only the page's files. Returns the output.
-fn run_page(page: &str, cluster: &Cluster) -> String {
-    let text = read_page(page);
-    let commands = commands(&text);
-    assert!(!commands.is_empty(), "{page}");
-    let dir =
-        TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("failed to create temp directory");
-    for file in code_blocks(&text, "yaml") {
-        let first = file.lines().next().and_then(|line| line.strip_prefix(FILE_NAME_PREFIX));
-        let name = first.unwrap_or_else(|| panic!("{page}: YAML block has no file name: {file}"));
-        std::fs::write(dir.path().join(name), file).expect("failed to write file");
-    }
-    let line = format!("exec bash {}", write_script(dir.path(), &commands).display());
-    let mut shell = cluster.shell_command("m1", &line);
-    // Use a temporary configuration directory, so that the user's CLI contexts are not modified.
-    shell.current_dir(dir.path()).env("SWARM_CONFIG", dir.path().join("config"));
-    Outcome::run(&mut shell).ok()
-}
+/// Root directory of the tutorial's lab. The lab is removed on drop, in case the test failed.
+struct LabRoot(TempDir);
 
-/// Removes the first page's lab on drop, in case the test failed.
-struct LabGuard {
-    root: TempDir,
-}
-
-const LAB_NAME: &str = "tour";
-
-impl Drop for LabGuard {
+impl Drop for LabRoot {
     fn drop(&mut self) {
-        let labs = Labs::with_root(self.root.path());
-        if labs.open(LAB_NAME).is_ok()
-            && let Err(error) = labs.remove(LAB_NAME, &|_| {})
+        let labs = Labs::with_root(self.0.path());
+        if labs.open(TUTORIAL_LAB).is_ok()
+            && let Err(error) = labs.remove(TUTORIAL_LAB, &|_| {})
         {
-            eprintln!("lab {LAB_NAME}: {error}");
+            eprintln!("lab {TUTORIAL_LAB}: {error}");
         }
     }
 }
 
 #[test]
 #[ignore = "needs root"]
-fn first_cluster_guide_creates_and_removes_lab() {
-    let text = read_page(FIRST_PAGE);
-    let commands = commands(&text);
-    assert_eq!(commands.last(), Some(&"swarmctl lab down"), "the page should remove its lab");
-    let guard = LabGuard {
-        root: TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
-            .expect("failed to create temp directory"),
-    };
-    let scripts =
-        TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").expect("failed to create temp directory");
-    let swarmctl = binary("swarmctl");
-    let bin_dir = swarmctl.parent().expect("binary should have a parent directory").display();
-    let path = std::env::var("PATH").unwrap_or_default();
-    let mut shell = Command::new("bash");
-    shell
-        .arg(write_script(scripts.path(), &commands))
-        .current_dir(workspace())
-        .env("PATH", format!("{bin_dir}:{path}"))
-        .env("SWARM_LAB_ROOT", guard.root.path())
-        .env("SWARM_LAB", LAB_NAME);
-    let output = Outcome::run(&mut shell).ok();
-    for expected in ["m3         Ready", "picky.1", "hello scaled to 5", "verify: Service"] {
-        assert!(output.contains(expected), "{expected}: {output}");
-    }
-    assert!(Labs::with_root(guard.root.path()).open(LAB_NAME).is_err(), "lab should be removed");
+fn first_tutorial_creates_and_removes_lab() {
+    let root = LabRoot(TempDir::with_prefix_in("swarm-e2e-", "/var/tmp").unwrap());
+    let page = Page::open("docs/tutorials/first-cluster.md");
+    let mut shell = page.shell("");
+    shell.current_dir(workspace());
+    shell.env("SWARM_LAB_ROOT", root.0.path()).env("SWARM_LAB", TUTORIAL_LAB);
+
+    let output = page.run_shell(&mut shell);
+
+    assert_contains(&output, &["m3         Ready", "picky.1", "scaled to 5", "verify: Service"]);
+    assert!(Labs::with_root(root.0.path()).open(TUTORIAL_LAB).is_err(), "lab should be removed");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn readme_commands_succeed() {
-    run_page("README.md", &demo::deploy_demo());
+fn readme() {
+    run("README.md", &demo::deploy_demo());
+}
+
+#[test]
+#[ignore = "needs root, fish, ps, ssh, sshd, sudo"]
+fn installation_page() {
+    let hosts = SshHosts::new(3);
+    provision::build_packages(&hosts);
+    let page = Page::open("docs/how-to/real-hosts.md");
+    page.add_program(&hosts.path("bin/ssh"));
+    symlink(hosts.path("release"), page.file("release")).unwrap();
+
+    let output = page.run_shell(&mut page.shell(""));
+
+    assert_contains(&output, &["Leader", "Reachable"]);
+}
+
+#[test]
+#[ignore = "needs root, sops"]
+fn service_pages() {
+    let cluster = Cluster::with_busybox(1, 1);
+    let secrets = Page::open("docs/how-to/secrets.md");
+    secrets.add_tool("sops");
+
+    thread::scope(|scope| {
+        scope.spawn(|| run("docs/how-to/services.md", &cluster));
+        scope.spawn(|| run("docs/how-to/containers.md", &cluster));
+        scope.spawn(|| run("docs/how-to/logs.md", &cluster));
+
+        let output = secrets.run(&cluster);
+        assert_contains(&output, &["\nbattery staple", "/run/secrets/password\ncorrect horse"]);
+    });
+
+    run("docs/how-to/placement.md", &cluster);
+}
+
+#[test]
+#[ignore = "needs root, docker, git"]
+fn stack_pages() {
+    let cluster = Cluster::with_busybox(1, 1);
+
+    thread::scope(|scope| {
+        scope.spawn(|| run("docs/how-to/stacks.md", &cluster));
+        scope.spawn(|| run("docs/how-to/single-host-files.md", &cluster));
+        scope.spawn(|| run_compose_projects_page(&cluster));
+        assert_contains(&run("docs/how-to/lifecycle.md", &cluster), &["172.28.0.5\nready"]);
+    });
+
+    thread::scope(|scope| {
+        scope.spawn(|| run_migration_page(&cluster));
+        scope.spawn(|| run_gitops_page(&cluster));
+    });
+}
+
+fn run_compose_projects_page(cluster: &Cluster) {
+    let output = run("docs/how-to/compose-projects.md", cluster);
+
+    let (_, pruned) = output.split_once("--prune").unwrap();
+    let (pruned, removed) = pruned.split_once("stack rm").unwrap();
+    assert!(pruned.contains("blog_shell") && !removed.contains("blog_shell"));
+}
+
+fn run_migration_page(cluster: &Cluster) {
+    let page = Page::open("docs/how-to/from-docker-swarm.md");
+    page.add_tool("docker");
+    cluster.ctl("m1", &["image", "tag", "busybox", "app:1"]).ok();
+
+    page.run(cluster);
+}
+
+fn run_gitops_page(cluster: &Cluster) {
+    let git = GitServer::start(cluster, "m1");
+    git.push("shop", "services: {web: {image: busybox, init: true, command: sleep 1000}}");
+
+    let mut page = Page::open("docs/how-to/gitops.md");
+    page.set_variable("REPOSITORY", &git.http_url("shop"));
+    fs::write(page.file("token.txt"), GitServer::CREDENTIALS).unwrap();
+
+    assert_contains(&page.run(cluster), &["shop_web", "synced"]);
+}
+
+#[test]
+#[ignore = "needs root, curl, openssl"]
+fn http_pages() {
+    let cluster = Cluster::with_busybox(1, 1);
+
+    thread::scope(|scope| {
+        scope.spawn(|| run("docs/how-to/certificates.md", &cluster));
+        scope.spawn(|| run("docs/how-to/scale-to-zero.md", &cluster));
+        assert_contains(&run("docs/how-to/http-routes.md", &cluster), &["belongs to stack store"]);
+    });
+
+    thread::scope(|scope| {
+        scope.spawn(|| assert_contains(&run("docs/how-to/canary.md", &cluster), &["step 1/3"]));
+        scope.spawn(|| {
+            assert_contains(&run("docs/how-to/http-middleware.md", &cluster), &["error: 401"]);
+        });
+
+        let output = run("docs/tutorials/first-application.md", &cluster);
+        assert_contains(&output, &["site.test/\nHello", "site.test/\nWelcome"]);
+    });
+
+    run("docs/how-to/traefik-labels.md", &cluster);
+    run("docs/how-to/http-operations.md", &cluster);
+}
+
+#[test]
+#[ignore = "needs root, docker-registry, grype, python3, syft"]
+fn image_pages() {
+    let cluster = Cluster::with_busybox(1, 1);
+    thread::scope(|scope| {
+        scope.spawn(|| run("docs/how-to/images.md", &cluster));
+        scope.spawn(|| run("docs/how-to/builds.md", &cluster));
+    });
+
+    // The other pages use the registry that this one creates.
+    run("docs/how-to/registry.md", &cluster);
+    run("docs/how-to/registry-retention.md", &cluster);
+    run("docs/how-to/image-signing.md", &cluster);
+    assert_contains(&run("docs/how-to/image-policy.md", &cluster), &["violates the trust policy"]);
+
+    // Once the scanners are set up, they would scan the registry's image too.
+    cluster.ctl("m1", &["registry", "destroy"]).ok();
+    run_scanning_pages(&cluster);
+}
+
+fn run_scanning_pages(cluster: &Cluster) {
+    const VULNERABILITY: &str = "CVE-2024-3094";
+
+    let mut scanning = Page::open("docs/how-to/image-scanning.md");
+    for tool in ["syft", "grype"] {
+        symlink(find_tool(tool), scanning.file(tool)).unwrap();
+    }
+    write_planted_database(&scanning.file("vulnerability.db"), &[(VULNERABILITY, "high")]);
+    scanning.set_variable("DATABASE", "vulnerability.db");
+    cluster.build_planted_image("m1", "web:1");
+    assert_contains(&scanning.run(cluster), &[VULNERABILITY]);
+
+    cluster.shell("m1", "swarmctl service create -d --replicas 0 --name shop_web web:1").ok();
+    eventually("the service is scanned", || {
+        let services = cluster.ctl("m1", &["scan", "-q", "--cve", VULNERABILITY]);
+        if services.stdout.contains("shop_web") { Ok(()) } else { Err(services.stderr) }
+    });
+    assert_contains(&run("docs/how-to/vulnerabilities.md", cluster), &["shop_web", "planted"]);
+}
+
+#[test]
+#[ignore = "needs root, docker-registry, fusermount3, rclone"]
+fn storage_pages() {
+    let cluster = Cluster::with_busybox(1, 1);
+    cluster.load_busybox("w1");
+    run("docs/how-to/volumes.md", &cluster);
+    assert_contains(&run("docs/how-to/backups.md", &cluster), &["restored backup"]);
+
+    // Each node pulls the plugin from a registry on its own loopback interface.
+    let plugin = Rclone::build();
+    let registries = ["m1", "w1"].map(|node| Registry::start(&cluster, node));
+    let mut managed = Page::open("docs/how-to/managed-plugins.md");
+    for registry in &registries {
+        managed.set_variable("PLUGIN", &registry.push_plugin(&plugin.dir(), "rclone"));
+    }
+    managed.run(&cluster);
+
+    let _rclone = volume_plugins::start_rclone(&cluster, "m1");
+    assert_contains(&run("docs/how-to/volume-plugins.md", &cluster), &["ls /data\nhello"]);
 }
 
 #[test]
 #[ignore = "needs root, curl"]
-fn services_guide_commands_succeed() {
+fn network_pages() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/how-to/services.md", &cluster);
-    run_page("docs/how-to/http-routes.md", &cluster);
-    run_page("docs/how-to/scale-to-zero.md", &cluster);
-    run_page("docs/how-to/certificates.md", &cluster);
-}
+    assert_contains(&run("docs/how-to/firewalls.md", &cluster), &["curl: (28)"]);
 
-#[test]
-#[ignore = "needs root"]
-fn placement_guide_commands_succeed() {
-    run_page("docs/how-to/placement.md", &Cluster::with_busybox(1, 1));
-}
-
-#[test]
-#[ignore = "needs root"]
-fn networks_guide_commands_succeed() {
-    run_page("docs/how-to/networks.md", &Cluster::with_busybox(1, 1));
-}
-
-#[test]
-#[ignore = "needs root"]
-fn stacks_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/how-to/stacks.md", &cluster);
-    run_page("docs/how-to/single-host-files.md", &cluster);
-    let output = run_page("docs/how-to/compose-projects.md", &cluster);
-    let (_, pruned) = output.split_once("--prune").unwrap();
-    let (pruned, removed) = pruned.split_once("stack rm").unwrap();
-    assert!(pruned.contains("blog_shell") && !removed.contains("blog_shell"), "{output}");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn volumes_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 1);
-    cluster.load_busybox("w1");
-    let output = run_page("docs/how-to/volumes.md", &cluster);
-    assert!(output.contains("restored backup"), "{output}");
-}
-
-#[test]
-#[ignore = "needs root, docker-registry"]
-fn images_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/how-to/images.md", &cluster);
-    run_page("docs/how-to/registry.md", &cluster);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn docker_api_guide_commands_succeed() {
-    run_page("docs/how-to/docker-api.md", &Cluster::with_busybox(1, 0));
-}
-
-#[test]
-#[ignore = "needs root"]
-fn remote_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 0);
-    run_page("docs/how-to/remote.md", &cluster);
-    // Audit events are committed in batches, at most once per second.
-    support::eventually("the new client is in the audit log", || {
-        let events = cluster.ctl("m1", &["audit"]).ok();
-        if events.contains("create_api_client") { Ok(()) } else { Err(events) }
+    thread::scope(|scope| {
+        scope.spawn(|| run("docs/how-to/networks.md", &cluster));
+        scope.spawn(|| run("docs/how-to/local-networks.md", &cluster));
+        assert_contains(&run("docs/how-to/lan-networks.md", &cluster), &["inet 192.0.2."]);
     });
 }
 
 #[test]
-#[ignore = "needs root"]
-fn monitoring_guide_commands_succeed() {
+#[ignore = "needs root, docker"]
+fn client_and_access_pages() {
     let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/how-to/monitoring.md", &cluster);
-    run_page("docs/how-to/notifications.md", &cluster);
-}
+    let docker_api = Page::open("docs/how-to/docker-api.md");
+    docker_api.add_tool("docker");
+    docker_api.run(&cluster);
+    cluster.ctl("m1", &["client", "revoke", "laptop"]).ok();
 
-#[test]
-#[ignore = "needs root"]
-fn security_guide_commands_succeed() {
-    run_page("docs/how-to/security.md", &Cluster::with_busybox(1, 1));
-}
+    run("docs/how-to/remote.md", &cluster);
+    run("docs/how-to/quotas.md", &cluster);
 
-#[test]
-#[ignore = "needs root"]
-fn troubleshooting_guide_commands_succeed() {
-    let output = run_page("docs/how-to/troubleshooting.md", &Cluster::with_busybox(3, 1));
-    assert!(output.contains("Recover cluster"), "{output}");
-}
+    // Audit events are committed in batches, at most once per second.
+    eventually("the audit log has the client that was created", || {
+        let events = cluster.ctl("m1", &["audit", "--object", "ci"]).ok();
+        if events.contains("create_api_client") { Ok(()) } else { Err(events) }
+    });
+    assert_contains(&run("docs/how-to/audit.md", &cluster), &["create_api_client"]);
 
-#[test]
-fn every_page_with_commands_has_test() {
-    let source = include_str!("docs.rs");
-    for entry in std::fs::read_dir(workspace().join("docs/how-to"))
-        .expect("failed to list guide directory")
-        .flatten()
-    {
-        let page = format!("docs/how-to/{}", entry.file_name().display());
-        let has_no_commands = commands(&read_page(&page)).is_empty();
-        assert!(has_no_commands || source.contains(&format!("\"{page}\"")), "no test runs {page}");
-    }
-}
+    assert_contains(&run("docs/how-to/web-ui.md", &cluster), &["http://"]);
+    run("docs/how-to/configuration.md", &cluster);
+    run("docs/how-to/notifications.md", &cluster);
+    run("docs/how-to/security.md", &cluster);
 
-#[test]
-#[ignore = "needs root"]
-fn command_line_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 0);
-    cluster.create_idle("web", "-p 8080:80");
+    cluster.create_idle("web", "-p 8081:80");
     cluster.create_idle("shop_web", "--label com.docker.stack.namespace=shop");
-    run_page("docs/how-to/command-line.md", &cluster);
+    run("docs/how-to/command-line.md", &cluster);
+    run("docs/how-to/monitoring.md", &cluster);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn containers_guide_commands_succeed() {
-    let cluster = Cluster::with_busybox(1, 1);
-    run_page("docs/how-to/containers.md", &cluster);
-    run_page("docs/how-to/logs.md", &cluster);
+fn recovery_pages() {
+    let cluster = Cluster::new(3, 1);
+    run("docs/how-to/troubleshooting.md", &cluster);
+    assert_contains(&run("docs/how-to/recovery.md", &cluster), &["Recover cluster"]);
 }

@@ -11,10 +11,10 @@ use support::{Cluster, Outcome, Registry, eventually, find_on_path, find_tool};
 use tempfile::TempDir;
 
 /// A plugin directory, and the host directory in which the plugin stores its volumes.
-struct Rclone(TempDir);
+pub struct Rclone(TempDir);
 
 impl Rclone {
-    fn build() -> Self {
+    pub fn build() -> Self {
         let plugin = Self(tempfile::tempdir().unwrap());
         let rootfs = plugin.dir().join("rootfs");
         for dir in [rootfs.join("bin"), rootfs.join("cache"), plugin.data()] {
@@ -40,7 +40,7 @@ impl Rclone {
         plugin
     }
 
-    fn dir(&self) -> PathBuf {
+    pub fn dir(&self) -> PathBuf {
         self.0.path().join("plugin")
     }
 

@@ -25,7 +25,7 @@ fn scrape(cluster: &Cluster, node: &str) -> Result<String, String> {
 
 /// Returns the metric names listed in the monitoring guide's tables.
 fn documented_metrics() -> BTreeSet<String> {
-    let guide = std::fs::read_to_string(workspace().join("docs/how-to/monitoring.md"));
+    let guide = std::fs::read_to_string(workspace().join("docs/reference/metrics.md"));
     let guide = guide.expect("failed to read the monitoring guide");
     let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let is_metric = |name: &&str| name.starts_with("swarm_") || name.starts_with("process_");

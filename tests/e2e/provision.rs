@@ -41,7 +41,7 @@ mkdir foreign && ln swarm.tar "foreign/swarm-1-$other.tar"
 cd release && sha256sum swarmd* > SHA256SUMS"#;
 
 /// Creates small packages, whose binaries are scripts that run the binaries under test.
-fn build_packages(hosts: &SshHosts) {
+pub fn build_packages(hosts: &SshHosts) {
     let swarmd = format!("exec {} \"$@\"", binary("swarmd").display());
     hosts.write_script("tree/bin/swarmd", &swarmd);
     hosts.write_script("local/swarmd", &swarmd);

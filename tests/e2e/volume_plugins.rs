@@ -16,7 +16,7 @@ fn plugin_dir(cluster: &Cluster, node: &str) -> PathBuf {
 }
 
 /// Starts the plugin `rclone` on a node. It mounts its volumes below `/run/rclone`.
-fn start_rclone(cluster: &Cluster, node: &str) -> BackgroundProcess {
+pub fn start_rclone(cluster: &Cluster, node: &str) -> BackgroundProcess {
     let socket = plugin_dir(cluster, node).join("rclone.sock");
     let mut rclone = cluster.lab().command(node, find_tool("rclone").to_str().unwrap()).unwrap();
     rclone.args(["serve", "docker", "--config=", "--no-spec", "--base-dir=/run/rclone/volumes"]);

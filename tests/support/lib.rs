@@ -41,6 +41,7 @@ pub use http::{HttpConnection, HttpResponse, fetch, get};
 pub use image::{busybox, postgres};
 pub use isolation::isolate_network;
 pub use kernel_state::check_kernel_state;
+pub use planted::write_planted_database;
 pub use receiver::{Receiver, Recorder};
 pub use registry::{AuthRegistry, REGISTRY_ADDR, Registry};
 pub use relay::Relay;

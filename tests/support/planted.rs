@@ -1,5 +1,6 @@
 //! A planted vulnerable package: an image that has it, and databases in which the real Grype finds it.
 
+use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -27,14 +28,20 @@ impl Cluster {
 
     /// Imports a database with vulnerabilities of `planted`, given by ID and severity. Version 1.0-2 fixes them.
     pub fn import_planted_database(&self, node: &str, vulnerabilities: &[(&str, &str)]) {
-        let mut sql = format!("{SCHEMA}INSERT INTO db_metadata VALUES (datetime('now'), 6, 1, 4);");
-        for (n, (id, severity)) in (1..).zip(vulnerabilities) {
-            let row = format!("{n}, '{id}', '{severity}', 'planted', '1.0-2'");
-            sql += &format!("INSERT INTO advisories VALUES ({row});");
-        }
         let dir = TempDir::new().expect("failed to create temp directory");
-        let file = dir.path().join("vulnerability.db").display().to_string();
-        Outcome::run(Command::new("python3").args(["-c", RUN_SQL, &file, &sql])).ok();
-        self.ctl(node, &["scan", "db", "import", &file]).ok();
+        let file = dir.path().join("vulnerability.db");
+        write_planted_database(&file, vulnerabilities);
+        self.ctl(node, &["scan", "db", "import", &file.display().to_string()]).ok();
     }
+}
+
+/// Writes the database that [`Cluster::import_planted_database`] imports.
+pub fn write_planted_database(file: &Path, vulnerabilities: &[(&str, &str)]) {
+    let mut sql = format!("{SCHEMA}INSERT INTO db_metadata VALUES (datetime('now'), 6, 1, 4);");
+    for (n, (id, severity)) in (1..).zip(vulnerabilities) {
+        let row = format!("{n}, '{id}', '{severity}', 'planted', '1.0-2'");
+        sql += &format!("INSERT INTO advisories VALUES ({row});");
+    }
+
+    Outcome::run(Command::new("python3").args(["-c", RUN_SQL]).arg(file).arg(sql)).ok();
 }

@@ -119,7 +119,7 @@ const TOP_LEVEL_KEYS: &[Key] = &[
         "`wait` (the default) keeps a stateful task pending while its volume is unavailable; \
          `recreate` starts it on another node with an empty volume",
     ),
-    supported_with_note("volumes.*.x-backup", "see [volumes](how-to/volumes.md#schedule-backups)"),
+    supported_with_note("volumes.*.x-backup", "see [volumes](how-to/backups.md#schedule-backups)"),
     supported_with_note("volumes.*.x-backup.target", "the name of a backup target"),
     supported_with_note("volumes.*.x-backup.to", "alias of target"),
     supported_with_note("volumes.*.x-backup.schedule", "a cron expression"),

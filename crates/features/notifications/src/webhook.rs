@@ -1,4 +1,4 @@
-//! Sends notifications as HTTP requests. The formats are documented in docs/how-to/notifications.md.
+//! Sends notifications as HTTP requests, in the formats of docs/how-to/notifications.md.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ fn extract_names(text: &str) -> BTreeSet<String> {
 #[tokio::test]
 async fn guide_matches_exported_metrics() {
     let exported = exported_names().await;
-    let guide = read("docs/how-to/monitoring.md");
+    let guide = read("docs/reference/metrics.md");
     let rows = guide.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let documented: BTreeSet<String> = rows.filter(is_metric).map(str::to_owned).collect();
     assert_eq!(documented, exported);

@@ -1,4 +1,4 @@
-//! Classes of callers and their limits. `docs/how-to/security.md` lists the same numbers.
+//! Classes of callers and their limits. `docs/reference/budgets.md` lists the same numbers.
 
 use std::time::Duration;
 
