@@ -4,6 +4,7 @@
 
 mod architecture;
 mod bench;
+mod book;
 mod chaos;
 mod compiler;
 mod conformance;
@@ -38,12 +39,13 @@ usage: cargo xtask COMMAND
   quickstart         Start a local three-node cluster with an example stack
   test [FILTER…]     Run all tests, or those whose name or package matches a filter;
                      builds and installs only what they need
-  verify             Check formatting, lints, repository rules and tests (as in CI)
+  verify             Check formatting, lints, repository rules, links and tests (as in CI)
   qualify [--force] [SUITE…]
                      Run the slow suites on the release package, and record the results in
                      docs/qualification.md; --force also runs those that have already passed
   fix                Apply formatting and lint fixes; does not run tests
   tidy               Check only the repository rules
+  book               Build the documentation in target/book, and check its links
   package            Build deb, rpm and tar packages for this machine in target/package
                      [--bin-dir DIR] [--format deb|rpm|tar] [--compression 0-9]
                      [--output DIR] [--version VERSION]
@@ -143,6 +145,7 @@ fn run(args: &[String]) -> Result<()> {
         "verify" => verify::run(),
         "fix" => fix::run(),
         "tidy" => tidy::run(),
+        "book" => book::run(),
         "package" => package::run(rest),
         "qualify" => qualify::run(rest),
         "release" => release::run(rest),

@@ -9,13 +9,14 @@ use crate::process;
 use crate::setup::cargo_tools::DENY;
 use crate::test::{self, TestRun};
 use crate::workspace::cargo;
-use crate::{tidy, vm};
+use crate::{book, tidy, vm};
 
 /// Runs the checks, fastest first, so that simple mistakes are reported early.
 pub fn run() -> Result<()> {
     process::run(cargo().args(["fmt", "--check", "--all"]))
         .context("run cargo xtask fix to format the code")?;
     tidy::run()?;
+    book::run()?;
 
     // The build includes the benchmarks, so that Clippy checks them too.
     let tests = TestRun::new(Compiler::Clippy, &[])?;

@@ -1,4 +1,4 @@
-//! The third-party tools that tests and benchmarks ask for by name.
+//! The third-party tools that tests, benchmarks and the book ask for by name.
 //!
 //! A tool is either a system package or a download. A download is stored as `target/clients/NAME`,
 //! and a program on `PATH` never takes its place.
@@ -98,6 +98,8 @@ const TOOLS: &[Tool] = &[
     ),
     files("grype", &[Conda(&["grype=0.110.0=0"])], &[("bin/grype", "grype")]),
     tree("knot", &[Debian("bookworm", KNOT_PACKAGES)]),
+    files("lychee", &[Conda(&["lychee=0.23.0=0"])], &[("bin/lychee", "lychee")]),
+    files("mdbook", &[Conda(&["mdbook=0.5.2=0"])], &[("bin/mdbook", "mdbook")]),
     // Earlier releases do not provide renewal information.
     tree("pebble", &[Debian("trixie", &["pebble"])]),
     files("prometheus", &[Debian("bookworm", &["prometheus"])], &[("usr/bin", "prometheus")]),
@@ -252,6 +254,11 @@ pub(super) fn system_packages() -> impl Iterator<Item = Package> {
         Tool::System { package, .. } => Some(*package),
         Tool::Download(_) => None,
     })
+}
+
+/// Returns a command that runs a download which consists of one program.
+pub fn command(name: &str) -> Command {
+    Command::new(clients_dir().join(name))
 }
 
 /// Returns a command that finds the programs of `docker` and `docker-engine` first on its `PATH`.
