@@ -48,11 +48,11 @@ fn clone(request: &CloneRequest) -> Result<(), SourceError> {
     git.run(&["remote", "add", "--", "origin", &url], ErrorKind::InvalidRepository)?;
 
     let source = ["--no-tags", "--", url.as_str(), request.git_ref.as_str()];
-    let fetch =
-        |command: &[&str]| git.run(&[command, &source[..]].concat(), ErrorKind::Unavailable);
-    match fetch(&["fetch", "-q", "--depth=1"]) {
+    let shallow_fetch = [&["fetch", "-q", "--depth=1"][..], &source].concat();
+    let full_fetch = [&["fetch", "-q"][..], &source].concat();
+    match git.run(&shallow_fetch, ErrorKind::Unavailable) {
         // A static file server (the "dumb" HTTP protocol) cannot provide a shallow history.
-        Err(_) if url.starts_with("http") => fetch(&["fetch", "-q"])?,
+        Err(_) if url.starts_with("http") => git.run(&full_fetch, ErrorKind::Unavailable)?,
         result => result?,
     };
     git.run(&["checkout", "-q", "FETCH_HEAD"], ErrorKind::InvalidContent)?;

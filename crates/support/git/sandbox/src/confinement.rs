@@ -79,6 +79,7 @@ pub(crate) fn enter_git(destination: Option<&Path>) -> io::Result<()> {
         allow_programs: true,
         ..Confinement::default()
     })?;
+
     // Set last, because a change of the user clears it.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
     std::env::set_current_dir(WORK_DIR)
@@ -92,15 +93,18 @@ pub(crate) fn run_git_process(
 ) -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+
     let options = format!(
         "size={tmpfs_bytes},nr_inodes={MAX_CHECKOUT_FILES},\
          uid={USER_ID},gid={USER_ID},mode=0700"
     );
     mount(Some("tmpfs"), TMPFS_MOUNT_POINT, Some("tmpfs"), MsFlags::empty(), Some(&*options))?;
+
     alarm::set(timeout.as_secs() as u32 + GRACE_SECONDS);
 
     let mut child = Command::new("/proc/self/exe");
     child.arg0(PROGRAM).args(args);
+
     // The child is the first process of a PID namespace, so its exit kills all others. A thread that has unshared the
     // namespace cannot create threads, so the main thread must not be the one.
     let parent = std::thread::spawn(move || {

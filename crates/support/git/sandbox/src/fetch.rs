@@ -34,14 +34,22 @@ pub fn run(timeout: Duration) -> io::Result<()> {
 /// Serves one [`GitRequest`]. Fails if the response is an error, which ends the parent process too.
 pub fn serve() -> io::Result<()> {
     confinement::enter_git(None)?;
+
     let mut channel = Channel::open()?;
-    let GitRequest { repository, commit } = channel.read()?;
-    let response = Remote::new(&repository).and_then(|remote| match commit {
-        None => Ok(GitResponse { commit: remote.resolve()?.1, ..GitResponse::default() }),
-        Some(commit) => remote.check_out(commit).map_err(explain_full_filesystem),
-    });
+    let response = handle(channel.read()?);
     channel.respond(&response)?;
     response.map(drop).map_err(io::Error::other)
+}
+
+fn handle(request: GitRequest) -> Result<GitResponse, SourceError> {
+    let remote = Remote::new(&request.repository)?;
+    match request.commit {
+        Some(commit) => remote.check_out(commit).map_err(explain_full_filesystem),
+        None => {
+            let (_, commit) = remote.resolve()?;
+            Ok(GitResponse { commit, ..GitResponse::default() })
+        }
+    }
 }
 
 struct Remote<'a> {
@@ -53,9 +61,10 @@ struct Remote<'a> {
 impl<'a> Remote<'a> {
     fn new(repository: &'a Repository) -> Result<Self, SourceError> {
         let url = repository.validate()?;
-        let git = match url.is_ssh() {
-            true => ssh::configure(repository)?,
-            false => http::configure(repository, &url)?,
+        let git = if url.is_ssh() {
+            ssh::configure(repository)?
+        } else {
+            http::configure(repository, &url)?
         };
         Ok(Self { repository, url, git })
     }
@@ -73,6 +82,7 @@ impl<'a> Remote<'a> {
     /// Returns the full name of the ref and its commit.
     fn resolve(&self) -> Result<(String, String), SourceError> {
         let name = self.repository.git_ref.as_str();
+
         // Version 2 of the protocol needs a second request, which only pays off if the server can omit the other refs.
         let unfiltered = ["-c", "protocol.version=0", "ls-remote"];
         let (command, names) = match name {
@@ -83,58 +93,78 @@ impl<'a> Remote<'a> {
                 vec![format!("refs/heads/{name}"), format!("refs/tags/{name}")],
             ),
         };
-        let patterns: Vec<_> =
-            names.iter().flat_map(|n| [format!("{n}^{{}}"), n.clone()]).collect();
+
+        // An annotated tag has a second line, with its commit and the suffix `^{}`. That line takes
+        // precedence, because the first one has the ID of the tag object.
+        let patterns: Vec<String> =
+            names.into_iter().flat_map(|name| [format!("{name}^{{}}"), name]).collect();
         let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
         let output = self.request(&command, &patterns)?;
         let output = String::from_utf8_lossy(&output);
-        // The patterns also match longer names. An annotated tag has a second line, with its commit and the suffix `^{}`.
-        let find = |pattern: &&str| {
+
+        // The patterns also match longer names, so compare the names again.
+        for pattern in patterns {
             let mut refs = output.lines().filter_map(|line| line.split_once('\t'));
-            let (id, name) = refs.find(|(_, name)| name == pattern)?;
-            Some((name.trim_end_matches("^{}").to_owned(), id.to_owned()))
+            if let Some((id, full_name)) = refs.find(|(_, full_name)| *full_name == pattern) {
+                return Ok((full_name.trim_end_matches("^{}").to_owned(), id.to_owned()));
+            }
+        }
+
+        let message = match name {
+            "" => "the repository is empty or has no default branch".to_owned(),
+            _ => format!("no branch or tag is named {name} (a commit requires its full ID)"),
         };
-        patterns.iter().find_map(find).ok_or_else(|| {
-            let message = match name {
-                "" => "the repository is empty or has no default branch".to_owned(),
-                _ => format!("no branch or tag is named {name} (a commit requires its full ID)"),
-            };
-            SourceError::new(ErrorKind::RefNotFound, message)
-        })
+        Err(SourceError::new(ErrorKind::RefNotFound, message))
     }
 
     fn check_out(&self, commit: String) -> Result<GitResponse, SourceError> {
         if !is_commit_id(&commit) {
             return Err(SourceError::new(ErrorKind::InvalidRepository, "invalid commit ID"));
         }
+
         let mut init = vec!["init", "-q", "--bare", "--template="];
-        init.extend((commit.len() == SHA256_ID_LEN).then_some("--object-format=sha256"));
+        if commit.len() == SHA256_ID_LEN {
+            init.push("--object-format=sha256");
+        }
         self.git.run(&init, ErrorKind::Internal)?;
         self.fetch(&commit)?;
-        let io_error = |error| SourceError::internal("check out the commit", error);
-        fs::create_dir(TREE_DIR).map_err(io_error)?;
+
+        fs::create_dir(TREE_DIR).map_err(checkout_error)?;
         let peeled = format!("{commit}^{{commit}}");
         self.run_in_tree(&["read-tree", "--reset", "-u", &peeled])?;
         let omitted = self.remove_placeholders()?;
-        [GIT_DIR, HOME].into_iter().try_for_each(fs::remove_dir_all).map_err(io_error)?;
-        let usage = statvfs(WORK_DIR).map_err(|error| io_error(error.into()))?;
+
+        // Leave only the files of the commit. `HOME` contains the credentials.
+        fs::remove_dir_all(GIT_DIR).map_err(checkout_error)?;
+        fs::remove_dir_all(HOME).map_err(checkout_error)?;
+
+        let usage = statvfs(WORK_DIR).map_err(|error| checkout_error(error.into()))?;
         let used_bytes = (usage.blocks() - usage.blocks_free()) * usage.fragment_size();
         Ok(GitResponse { commit, used_bytes, omitted })
     }
 
     fn fetch(&self, commit: &str) -> Result<(), SourceError> {
-        let fetch = |name: &str| self.request(&["fetch", "-q", "--depth=1", "--no-tags"], &[name]);
-        let Err(error) = fetch(commit) else { return Ok(()) };
+        let Err(error) = self.fetch_shallow(commit) else { return Ok(()) };
         let has_name = !is_commit_id(&self.repository.git_ref);
         if error.kind != ErrorKind::Unavailable || !has_name || is_filesystem_full() {
             return Err(error);
         }
+
         // Some servers only deliver commits by the name of a ref.
         let (name, _) = self.resolve()?;
-        fetch(&name)?;
-        let exists = self.git.run(&["cat-file", "-e", commit], ErrorKind::Unavailable);
-        let moved = format!("{name} no longer points to {commit}");
-        exists.map(drop).map_err(|error| SourceError::new(error.kind, moved))
+        self.fetch_shallow(&name)?;
+
+        // If the ref has moved since the daemon resolved it, this has fetched another commit.
+        match self.git.run(&["cat-file", "-e", commit], ErrorKind::Unavailable) {
+            Ok(_) => Ok(()),
+            Err(error) => {
+                Err(SourceError::new(error.kind, format!("{name} no longer points to {commit}")))
+            }
+        }
+    }
+
+    fn fetch_shallow(&self, commit_or_ref: &str) -> Result<(), SourceError> {
+        self.request(&["fetch", "-q", "--depth=1", "--no-tags"], &[commit_or_ref]).map(drop)
     }
 
     fn run_in_tree(&self, args: &[&str]) -> Result<Vec<u8>, SourceError> {
@@ -144,26 +174,38 @@ impl<'a> Remote<'a> {
 
     /// Removes the empty directories of submodules and the pointers of LFS files, so that neither is deployed as content.
     fn remove_placeholders(&self) -> Result<Vec<OmittedPath>, SourceError> {
-        let (index, mut omitted) = (self.run_in_tree(&["ls-files", "-z", "--stage"])?, Vec::new());
+        let index = self.run_in_tree(&["ls-files", "-z", "--stage"])?;
+
+        let mut omitted = Vec::new();
         for entry in String::from_utf8_lossy(&index).split('\0') {
             let Some((attributes, path)) = entry.split_once('\t') else { continue };
-            let (is_submodule, file) =
-                (attributes.starts_with(SUBMODULE_MODE), Path::new(TREE_DIR).join(path));
-            let removed = match is_submodule {
-                true => fs::remove_dir(&file),
-                false if is_lfs_pointer(&file) => fs::remove_file(&file),
-                false => continue,
+            let is_submodule = attributes.starts_with(SUBMODULE_MODE);
+            let file = Path::new(TREE_DIR).join(path);
+
+            let removed = if is_submodule {
+                fs::remove_dir(&file)
+            } else if is_lfs_pointer(&file) {
+                fs::remove_file(&file)
+            } else {
+                continue;
             };
-            omitted.extend(removed.ok().map(|()| OmittedPath { path: path.into(), is_submodule }));
+            if removed.is_ok() {
+                omitted.push(OmittedPath { path: path.into(), is_submodule });
+            }
         }
         Ok(omitted)
     }
 }
 
+fn checkout_error(error: io::Error) -> SourceError {
+    SourceError::internal("check out the commit", error)
+}
+
 fn is_lfs_pointer(path: &Path) -> bool {
-    let is_small = |file: fs::Metadata| file.is_file() && file.len() < MAX_LFS_POINTER_BYTES;
-    path.symlink_metadata().is_ok_and(is_small)
-        && fs::read(path).is_ok_and(|contents| contents.starts_with(LFS_POINTER_PREFIX))
+    let is_small_file = path
+        .symlink_metadata()
+        .is_ok_and(|file| file.is_file() && file.len() < MAX_LFS_POINTER_BYTES);
+    is_small_file && fs::read(path).is_ok_and(|contents| contents.starts_with(LFS_POINTER_PREFIX))
 }
 
 /// Returns whether the tmpfs is full, allowing for the lock files that a failing `git` removes.

@@ -60,14 +60,16 @@ impl Git {
 
     /// Runs a command and returns its output. If it fails, the error has the specified kind.
     pub fn run(&self, args: &[&str], kind: ErrorKind) -> Result<Vec<u8>, SourceError> {
-        let log_error = |error| SourceError::internal("access the output of git", error);
         let log_path = Path::new(HOME).join("stderr");
         // Allocate the log's first page now, so that git can report a full filesystem.
         fs::write(&log_path, "\n").map_err(log_error)?;
         let log = OpenOptions::new().append(true).open(&log_path).map_err(log_error)?;
+
         let mut command = Command::new("git");
         command.args(args).stdin(Stdio::null()).stderr(log);
-        command.envs(self.git_dir.map(|dir| ("GIT_DIR", dir)));
+        if let Some(git_dir) = self.git_dir {
+            command.env("GIT_DIR", git_dir);
+        }
         command.envs([
             ("PATH", SEARCH_PATH),
             ("HOME", HOME),
@@ -75,6 +77,7 @@ impl Git {
             ("GIT_TERMINAL_PROMPT", "0"),
             ("GIT_NO_REPLACE_OBJECTS", "1"),
         ]);
+
         let output = command.output().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => missing_program("git", "git"),
             _ => SourceError::internal("run git", error),
@@ -82,25 +85,25 @@ impl Git {
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let summary = summarize(&read_tail(&log_path).map_err(log_error)?, &self.secrets);
+
+        let stderr = read_tail(&log_path).map_err(log_error)?;
+        let summary = summarize(&stderr, &self.secrets);
         let message = if summary.is_empty() { format!("git: {}", output.status) } else { summary };
         Err(SourceError::new(kind, message))
     }
 }
 
+fn log_error(error: io::Error) -> SourceError {
+    SourceError::internal("access the output of git", error)
+}
+
 /// Writes a file in [`HOME`] that only this user can read.
 pub fn write_private(name: &str, text: &str) -> Result<(), SourceError> {
-    let write = || {
-        fs::create_dir_all(HOME)?;
-        let path = Path::new(HOME).join(name);
-        OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(path)?
-            .write_all(text.as_bytes())
-    };
-    write().map_err(|error| SourceError::internal(&format!("write {name}"), error))
+    let path = Path::new(HOME).join(name);
+    fs::create_dir_all(HOME)
+        .and_then(|()| OpenOptions::new().write(true).create_new(true).mode(0o600).open(path))
+        .and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(|error| SourceError::internal(&format!("write {name}"), error))
 }
 
 /// Returns the error for a program that is not installed.
@@ -113,24 +116,38 @@ pub fn missing_program(program: &str, package: &str) -> SourceError {
 }
 
 fn read_tail(path: &Path) -> io::Result<String> {
-    let (mut file, mut tail) = (File::open(path)?, Vec::new());
+    let mut file = File::open(path)?;
     let start = file.metadata()?.len().saturating_sub(MAX_STDERR_BYTES);
     file.seek(SeekFrom::Start(start))?;
+
+    let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
     let text = String::from_utf8_lossy(&tail);
-    // A partial first line could be the end of a secret.
-    Ok(if start == 0 { &*text } else { text.split_once('\n').unwrap_or_default().1 }.to_owned())
+    if start == 0 {
+        return Ok(text.into_owned());
+    }
+
+    // A partial first line could be the end of a secret, which would no longer be recognized.
+    let (_, complete_lines) = text.split_once('\n').unwrap_or_default();
+    Ok(complete_lines.to_owned())
 }
 
 /// Returns the first lines of the error output, which name the cause. Omits the body of HTTP errors, because the server may be
 /// one that only this host can reach.
 fn summarize(output: &str, secrets: &[String]) -> String {
-    let output = secrets.iter().fold(output.to_owned(), |text, secret| text.replace(secret, "***"));
-    let lines = output.lines().map(str::trim);
-    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with("remote:"));
-    let lines = lines.map(|line| line.trim_start_matches("fatal: ").trim_start_matches("error: "));
-    let lines: Vec<_> =
-        lines.map(|line| line.trim_end_matches('.')).take(MAX_ERROR_LINES).collect();
+    let mut output = output.to_owned();
+    for secret in secrets {
+        output = output.replace(secret, "***");
+    }
+
+    let lines: Vec<_> = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with("remote:"))
+        .map(|line| line.trim_start_matches("fatal: ").trim_start_matches("error: "))
+        .map(|line| line.trim_end_matches('.'))
+        .take(MAX_ERROR_LINES)
+        .collect();
     escape_single_line(&lines.join("; ")).into_owned()
 }
 

@@ -23,13 +23,16 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
          [http]\nlowSpeedLimit = 1000\nlowSpeedTime = 60\n"
     );
     config += &trust_settings(&repository.ca_pem)?;
+
     let Some(credentials) = &repository.credentials else { return Git::new(&config, Vec::new()) };
     let text = credentials.0.trim();
-    let (user, password) =
-        text.split_once(':').unwrap_or((url.user.as_deref().unwrap_or(TOKEN_USER), text));
+    let token_user = url.user.as_deref().unwrap_or(TOKEN_USER);
+    let (user, password) = text.split_once(':').unwrap_or((token_user, text));
     let encoded = STANDARD.encode(format!("{user}:{password}"));
+
     // After a redirect, git would send the header to the new server.
     config += &format!("followRedirects = false\nextraHeader = Authorization: Basic {encoded}\n");
+
     let secret = if password.is_empty() { text } else { password };
     Git::new(&config, vec![encoded, secret.to_owned()])
 }
@@ -65,28 +68,34 @@ fn trust_settings(ca_pem: &str) -> Result<String, SourceError> {
         write_private("ca.pem", ca_pem)?;
         Some(Path::new(HOME).join("ca.pem"))
     };
+
     // An empty directory replaces the default one, which would add the system's certificates to those of the repository.
     std::fs::create_dir_all(Path::new(HOME).join("certs"))
         .map_err(|error| SourceError::internal("create a directory", error))?;
-    let bundle = bundle.map(|path| format!("sslCAInfo = \"{}\"\n", path.display()));
-    Ok(format!("sslCAPath = {HOME}/certs\n{}", bundle.unwrap_or_default()))
+
+    let mut settings = format!("sslCAPath = {HOME}/certs\n");
+    if let Some(bundle) = bundle {
+        settings += &format!("sslCAInfo = \"{}\"\n", bundle.display());
+    }
+    Ok(settings)
 }
 
 /// Adds the cause to the error of a command that contacted the server.
 pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
     let is_unauthorized = Path::new(HOME).join(UNAUTHORIZED_MARKER).exists();
-    match (is_unauthorized, repository.credentials.is_some()) {
-        (true, true) => {
-            SourceError::new(ErrorKind::Unauthorized, "the server rejected the credentials")
-        }
-        (true, false) => SourceError::new(
-            ErrorKind::Unauthorized,
-            "the server requires credentials, or the repository does not exist",
-        ),
-        (false, true) => {
-            let hint = "note: redirects are not followed with credentials";
-            SourceError::new(error.kind, format!("{error} ({hint})"))
-        }
-        (false, false) => error,
+    let has_credentials = repository.credentials.is_some();
+
+    if is_unauthorized {
+        let message = if has_credentials {
+            "the server rejected the credentials"
+        } else {
+            "the server requires credentials, or the repository does not exist"
+        };
+        return SourceError::new(ErrorKind::Unauthorized, message);
     }
+    if has_credentials {
+        let hint = "note: redirects are not followed with credentials";
+        return SourceError::new(error.kind, format!("{error} ({hint})"));
+    }
+    error
 }

@@ -12,11 +12,13 @@ pub fn configure(repository: &Repository) -> Result<Git, SourceError> {
     if !SEARCH_PATH.split(':').any(|dir| Path::new(dir).join("ssh").exists()) {
         return Err(missing_program("ssh", "OpenSSH client"));
     }
+
     if let Some(key) = &repository.credentials {
         // `ssh` rejects a key with carriage returns or without a final newline.
         write_private("key", &format!("{}\n", key.0.trim().replace('\r', "")))?;
     }
     write_private("known_hosts", &format!("{}\n", repository.known_hosts))?;
+
     // `KnownHostsCommand` adds no keys. It records the one that the server offered, for the error message.
     // The sntrup key exchanges take 85 ms of CPU time, four times as much as the rest of a poll. ML-KEM remains enabled.
     let config = format!(
@@ -29,6 +31,7 @@ pub fn configure(repository: &Repository) -> Result<Git, SourceError> {
          KnownHostsCommand /bin/sh -c \"echo $1 $2 $3 $4 > {HOME}/offered\" sh %f %H %t %K\n"
     );
     write_private("ssh_config", &config)?;
+
     let config = format!(
         "[protocol \"ssh\"]\nallow = always\n[ssh]\nvariant = ssh\n\
          [core]\nsshCommand = ssh -F {HOME}/ssh_config\n"
@@ -45,6 +48,7 @@ pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
     if key == "NONE" {
         return error;
     }
+
     let Some(known) = keygen(&["-F", host, "-f", "known_hosts"]) else { return error };
     if !known.contains(key) && !known.contains("@cert-authority") {
         let state = if known.is_empty() { "is not known" } else { "differs from the known key" };
@@ -55,15 +59,18 @@ pub fn explain(repository: &Repository, error: SourceError) -> SourceError {
         );
         return SourceError::new(ErrorKind::UnknownHostKey, message);
     }
-    let is_unusable = || keygen(&["-y", "-P", "", "-f", "key"]).is_some_and(|key| key.is_empty());
-    match repository.credentials {
-        None => SourceError::new(error.kind, format!("{error} (no private key is configured)")),
-        Some(_) if is_unusable() => SourceError::new(
-            ErrorKind::InvalidRepository,
-            "the private key is malformed or has a passphrase",
-        ),
-        Some(_) => error,
+
+    if repository.credentials.is_none() {
+        return SourceError::new(error.kind, format!("{error} (no private key is configured)"));
     }
+
+    // `ssh-keygen -y` prints the public key only if it can read the private one.
+    let public_key = keygen(&["-y", "-P", "", "-f", "key"]);
+    if public_key.is_some_and(|key| key.is_empty()) {
+        let message = "the private key is malformed or has a passphrase";
+        return SourceError::new(ErrorKind::InvalidRepository, message);
+    }
+    error
 }
 
 /// Returns the output of `ssh-keygen`, or `None` if it cannot be run.
