@@ -8,44 +8,91 @@ mod edits;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub use edits::Edits;
 
-use edits::CdiSpec;
+use edits::{CdiSpec, EditError};
 use swarm_image::excerpt;
+use yaml::YamlError;
 
 /// Default directories of CDI spec files. The second directory is cleared on reboot and takes precedence.
 pub const DEFAULT_SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// Maximum size of a spec file in bytes. A host with hundreds of GPUs needs a few hundred kilobytes.
 const MAX_SPEC_SIZE: u64 = 4 << 20;
 
+/// The reason why the requested devices cannot be added to a container.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ResolveError {
+    #[error(transparent)]
+    Unresolvable(UnresolvableDevices),
+    #[error(transparent)]
+    Edit(#[from] EditError),
+}
+
+/// Devices that no spec file defines, or that several do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) struct UnresolvableDevices {
+    names: Vec<String>,
+    is_ambiguous: bool,
+    /// The files that failed to load. One of them may define a missing device.
+    invalid_files: Vec<(PathBuf, Arc<SpecError>)>,
+}
+
+impl fmt::Display for UnresolvableDevices {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "unresolvable CDI devices {}", self.names.join(", "))?;
+        if self.is_ambiguous {
+            f.write_str(" (defined in multiple spec files)")?;
+        }
+        for (path, error) in &self.invalid_files {
+            write!(f, "; {}: {error}", path.display())?;
+        }
+        Ok(())
+    }
+}
+
+/// The reason why a spec file cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+enum SpecError {
+    #[error("file exceeds the maximum size of {MAX_SPEC_SIZE} bytes")]
+    TooLarge,
+    #[error("cdiVersion {0} is not supported: expected 0.x or 1.x")]
+    UnsupportedVersion(String),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Yaml(#[from] YamlError),
+}
+
 /// Returns whether `text` is a qualified CDI device name: `vendor.com/class=name`.
 pub fn is_qualified_name(text: &str) -> bool {
-    let is_valid = |(kind, device): (&str, &str)| {
-        let is_valid_part = |text: &str, extra_chars: &str| {
-            text.starts_with(|c: char| c.is_ascii_alphanumeric())
-                && text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
-        };
-        let is_kind = |(vendor, class)| is_valid_part(vendor, ".-_") && is_valid_part(class, "-_.");
-        kind.split_once('/').is_some_and(is_kind) && is_valid_part(device, "-_.:")
-    };
-    text.split_once('=').is_some_and(is_valid)
+    let Some((kind, device)) = text.split_once('=') else { return false };
+    let Some((vendor, class)) = kind.split_once('/') else { return false };
+    is_valid_part(vendor, "-_.") && is_valid_part(class, "-_.") && is_valid_part(device, "-_.:")
+}
+
+fn is_valid_part(text: &str, extra_chars: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
 }
 
 /// Returns the first of `kinds` (`vendor.com/class`) for which this node has a device. Performs blocking I/O.
 pub fn first_available_kind<'k>(dirs: &[PathBuf], kinds: &[&'k str]) -> Option<&'k str> {
     let registry = Registry::load(dirs);
-    let has_device = |kind: &&&str| registry.devices.keys().any(|name| has_kind(name, kind));
-    kinds.iter().find(has_device).copied()
+    kinds.iter().copied().find(|kind| registry.devices.keys().any(|name| has_kind(name, kind)))
 }
 
 /// Returns the qualified names of the usable devices on this node. Performs blocking I/O.
 pub fn device_names(dirs: &[PathBuf]) -> Vec<String> {
     let devices = Registry::load(dirs).devices.into_iter();
-    devices.filter_map(|(name, location)| location.map(|_| name)).collect()
+    devices.filter(|(_, location)| location.is_some()).map(|(name, _)| name).collect()
 }
 
 fn has_kind(name: &str, kind: &str) -> bool {
@@ -53,7 +100,7 @@ fn has_kind(name: &str, kind: &str) -> bool {
 }
 
 /// Returns the container edits for the named devices, based on the current spec files. Performs blocking I/O.
-pub(crate) fn resolve(dirs: &[PathBuf], names: &[String]) -> Result<Edits, String> {
+pub(crate) fn resolve(dirs: &[PathBuf], names: &[String]) -> Result<Edits, ResolveError> {
     if names.is_empty() {
         return Ok(Edits::default());
     }
@@ -67,8 +114,8 @@ struct Registry {
     /// Maps device names to an index into `specs` and an index into that spec's devices. `None` if two files in the same
     /// directory define the name.
     devices: BTreeMap<String, Option<(usize, usize)>>,
-    /// Error messages for invalid spec files.
-    errors: Vec<String>,
+    /// The spec files that failed to load.
+    errors: Vec<(PathBuf, Arc<SpecError>)>,
 }
 
 impl Registry {
@@ -78,13 +125,14 @@ impl Registry {
             let mut paths: Vec<PathBuf> =
                 fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect();
             paths.sort();
+
             let mut names_in_dir = BTreeSet::new();
             for path in paths {
                 let extension = path.extension().and_then(|extension| extension.to_str());
                 let Some(format @ ("json" | "yaml")) = extension else { continue };
                 match read_spec(&path, format) {
                     Ok(file) => registry.add(file, &mut names_in_dir),
-                    Err(reason) => registry.errors.push(format!("{}: {reason}", path.display())),
+                    Err(error) => registry.errors.push((path, Arc::new(error))),
                 }
             }
         }
@@ -94,49 +142,52 @@ impl Registry {
     /// Adds a spec. `names_in_dir` contains the device names already defined in the same directory.
     fn add(&mut self, spec: CdiSpec, names_in_dir: &mut BTreeSet<String>) {
         for (index, name) in spec.device_names().enumerate() {
-            let location = names_in_dir.insert(name.clone()).then_some((self.specs.len(), index));
+            let is_unique = names_in_dir.insert(name.clone());
+            let location = is_unique.then_some((self.specs.len(), index));
             self.devices.insert(name, location);
         }
         self.specs.push(spec);
     }
 
-    fn resolve(&self, names: &[String]) -> Result<Edits, String> {
-        let locate = |name: &String| self.devices.get(name).copied().flatten();
-        let missing: Vec<String> =
-            names.iter().filter(|name| locate(name).is_none()).map(excerpt).collect();
-        if !missing.is_empty() {
-            let mut message = format!("unresolvable CDI devices {}", missing.join(", "));
-            if missing.iter().any(|name| self.devices.contains_key(name)) {
-                message += " (defined in multiple spec files)";
+    fn resolve(&self, names: &[String]) -> Result<Edits, ResolveError> {
+        let mut locations = Vec::new();
+        let mut missing = Vec::new();
+        for name in names {
+            match self.devices.get(name) {
+                Some(Some(location)) => locations.push(*location),
+                _ => missing.push(excerpt(name)),
             }
-            // The device may be defined in a file that failed to load.
-            self.errors.iter().for_each(|reason| message += &format!("; {reason}"));
-            return Err(message);
         }
+        if !missing.is_empty() {
+            return Err(ResolveError::Unresolvable(UnresolvableDevices {
+                is_ambiguous: missing.iter().any(|name| self.devices.contains_key(name)),
+                names: missing,
+                invalid_files: self.errors.clone(),
+            }));
+        }
+
         let mut edits = Edits::default();
         let mut used_specs = BTreeSet::new();
-        for (spec_index, device_index) in names.iter().filter_map(locate) {
-            let common =
-                used_specs.insert(spec_index).then(|| self.specs[spec_index].common_edits());
-            for spec_edits in
-                common.into_iter().chain([self.specs[spec_index].device_edits(device_index)])
-            {
-                edits.add(spec_edits)?;
+        for (spec_index, device_index) in locations {
+            let spec = &self.specs[spec_index];
+            if used_specs.insert(spec_index) {
+                edits.add(spec.common_edits())?;
             }
+            edits.add(spec.device_edits(device_index))?;
         }
         Ok(edits)
     }
 }
 
-fn read_spec(path: &Path, format: &str) -> Result<CdiSpec, String> {
+fn read_spec(path: &Path, format: &str) -> Result<CdiSpec, SpecError> {
     let mut text = String::new();
-    let file = File::open(path).map_err(|error| error.to_string())?;
-    file.take(MAX_SPEC_SIZE + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
+    File::open(path)?.take(MAX_SPEC_SIZE + 1).read_to_string(&mut text)?;
     if text.len() as u64 > MAX_SPEC_SIZE {
-        return Err(format!("file exceeds the maximum size of {MAX_SPEC_SIZE} bytes"));
+        return Err(SpecError::TooLarge);
     }
+
     let content = match format {
-        "json" => serde_json::from_str(&text).map_err(|error| error.to_string())?,
+        "json" => serde_json::from_str(&text)?,
         _ => yaml::parse(&text)?,
     };
     CdiSpec::from_value(content)
@@ -176,7 +227,7 @@ devices:
         let edits = registry.resolve(&names(&["vendor.com/gpu=0", "vendor.com/gpu=all"])).unwrap();
         assert_eq!(edits.env, ["VENDOR=yes", "VENDOR=all"]);
         assert_eq!(edits.devices[0].source, Path::new("/dev/null"));
-        let unknown = registry.resolve(&names(&["vendor.com/gpu=7"])).unwrap_err();
+        let unknown = registry.resolve(&names(&["vendor.com/gpu=7"])).unwrap_err().to_string();
         assert_eq!(unknown, "unresolvable CDI devices vendor.com/gpu=7");
 
         fs::write(second.path().join("b.yaml"), YAML.replace("=all", "=new")).unwrap();
@@ -186,7 +237,7 @@ devices:
         fs::write(second.path().join("c.yaml"), YAML).unwrap();
         fs::write(second.path().join("d.json"), "{").unwrap();
         let registry = Registry::load(&[first.path(), second.path()]);
-        let error = edits(&registry).unwrap_err();
+        let error = edits(&registry).unwrap_err().to_string();
         assert!(error.contains("multiple spec files") && error.contains("d.json: EOF"), "{error}");
     }
 

@@ -40,50 +40,63 @@ pub fn changes(plan: &Plan) -> io::Result<Vec<Change>> {
     let Some(upper) = UpperDir::open(plan)? else { return Ok(Vec::new()) };
     let layers: Vec<Root> =
         plan.layers.iter().rev().filter_map(|layer| Root::open(layer).ok()).collect();
-    let (mut all_changes, mut dirs) = (Vec::new(), vec![PathBuf::from("/")]);
+
+    let mut changes = Vec::new();
+    let mut dirs = vec![PathBuf::from("/")];
     while let Some(dir) = dirs.pop() {
         for entry in upper.entries(&dir)?.into_iter().flatten() {
-            let (entry, mut kind) = (entry?, ChangeKind::Added);
+            let entry = entry?;
             let path = dir.join(entry.file_name());
             let Ok(meta) = entry.metadata() else { continue };
             if is_mount_point(plan, &path) {
                 continue;
             }
-            if meta.file_type().is_char_device() && meta.rdev() == 0 {
-                kind = ChangeKind::Removed;
+
+            let kind = if meta.file_type().is_char_device() && meta.rdev() == 0 {
+                ChangeKind::Removed
             } else if layers.iter().any(|layer| layer.resolve_nofollow(&path).is_ok()) {
-                kind = ChangeKind::Modified;
-            }
+                ChangeKind::Modified
+            } else {
+                ChangeKind::Added
+            };
             if meta.is_dir() {
                 dirs.push(path.clone());
             }
-            all_changes.push(Change { path, kind });
+            changes.push(Change { path, kind });
         }
     }
-    let is_implicit_etc_change = |change: &Change| {
-        change.path == Path::new("/etc")
-            && change.kind != ChangeKind::Removed
-            && !has_new_attributes(plan, &upper, &change.path)
-            && !all_changes
-                .iter()
-                .any(|other| other.path != change.path && other.path.starts_with("/etc"))
-    };
-    let mut filtered: Vec<Change> =
-        all_changes.iter().filter(|change| !is_implicit_etc_change(change)).cloned().collect();
-    filtered.sort_by(|a, b| a.path.cmp(&b.path));
-    Ok(filtered)
+
+    if is_etc_changed_only_by_engine(plan, &upper, &changes) {
+        changes.retain(|change| change.path != Path::new("/etc"));
+    }
+    changes.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(changes)
+}
+
+/// Returns whether `/etc` is in the upper directory only because the engine has created the mount
+/// points of files such as `/etc/hosts` in it.
+fn is_etc_changed_only_by_engine(plan: &Plan, upper: &UpperDir, changes: &[Change]) -> bool {
+    let etc = Path::new("/etc");
+    changes.iter().any(|change| change.path == etc && change.kind != ChangeKind::Removed)
+        && !has_new_attributes(plan, upper, etc)
+        && !changes.iter().any(|change| change.path != etc && change.path.starts_with(etc))
 }
 
 /// Returns whether the mode or owner of a directory differs from the image or, if the image lacks the directory, from
 /// the defaults with which the engine creates it.
 fn has_new_attributes(plan: &Plan, upper: &UpperDir, path: &Path) -> bool {
-    let attributes = |meta: &std::fs::Metadata| (meta.mode() & 0o7777, meta.uid(), meta.gid());
     let image = Tree::new(plan.layers.iter().rev().cloned().collect());
     let original = image.resolve(path, false).ok();
     let original = original.and_then(|walk| walk.target().map(|node| attributes(&node.meta)));
     let (mode, uid, gid) = original.unwrap_or((0o755, 0, 0));
     let (uid, gid) = plan.to_host_owner(uid, gid);
+
     upper.open_path(path).is_ok_and(|inode| attributes(inode.metadata()) != (mode, uid, gid))
+}
+
+/// Returns the permission bits, the UID and the GID.
+fn attributes(meta: &std::fs::Metadata) -> (u32, u32, u32) {
+    (meta.mode() & 0o7777, meta.uid(), meta.gid())
 }
 
 /// Returns whether the engine created `path` as a mount point.

@@ -32,8 +32,10 @@ pub fn apparent_dir_size(dir: &Path) -> io::Result<u64> {
 
 fn sum_files(dir: &Path, file_size: fn(&Metadata) -> u64) -> io::Result<u64> {
     let device = std::fs::symlink_metadata(dir)?.dev();
-    let (mut total, mut seen_inodes) = (0_u64, HashSet::new());
+    let mut total = 0_u64;
+    let mut seen_inodes = HashSet::new();
     let mut dirs = vec![dir.to_owned()];
+
     while let Some(dir) = dirs.pop() {
         let entries = match std::fs::read_dir(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
@@ -42,15 +44,14 @@ fn sum_files(dir: &Path, file_size: fn(&Metadata) -> u64) -> io::Result<u64> {
         for entry in entries {
             let entry = entry?;
             let Ok(meta) = entry.metadata() else { continue };
-            // Skip other filesystems, and count hard-linked files once.
-            if meta.dev() != device
-                || meta.nlink() > 1 && !meta.is_dir() && !seen_inodes.insert(meta.ino())
-            {
+            if meta.dev() != device {
                 continue;
             }
+
             if meta.is_dir() {
                 dirs.push(entry.path());
-            } else {
+            } else if meta.nlink() <= 1 || seen_inodes.insert(meta.ino()) {
+                // A file with several hard links is counted once.
                 total = total.saturating_add(file_size(&meta));
             }
         }

@@ -34,7 +34,10 @@ pub(crate) enum StatePath {
 /// Creates the view and the symlinks if they are missing. Performs blocking I/O.
 pub(crate) fn create_layout(engine_root: &Path) -> io::Result<()> {
     let view = engine_root.join(VIEW_DIR);
-    SHARED_DIRS.iter().try_for_each(|name| fs::create_dir_all(view.join(name)))?;
+    for name in SHARED_DIRS {
+        fs::create_dir_all(view.join(name))?;
+    }
+
     for root in [engine_root, &view] {
         for (name, target) in LINKS {
             let link = root.join(name);
@@ -51,16 +54,19 @@ pub(crate) fn create_layout(engine_root: &Path) -> io::Result<()> {
 /// Maps a bind source to the engine's state. Returns `None` for an ordinary host path. Performs blocking I/O.
 pub(crate) fn translate(source: &Path, engine_root: &Path) -> Option<StatePath> {
     let cleaned = clean_path(source);
-    let is_engine_root = |path: PathBuf| engine_root.canonicalize().is_ok_and(|root| root == path);
     // The cleaned path covers `..` after a missing directory, which the mount may create.
     let resolved = source.canonicalize().or_else(|_| cleaned.canonicalize());
-    if cleaned == Path::new(DOCKER_ROOT) || resolved.is_ok_and(is_engine_root) {
+    let is_engine_root =
+        resolved.is_ok_and(|path| engine_root.canonicalize().is_ok_and(|root| root == path));
+    if cleaned == Path::new(DOCKER_ROOT) || is_engine_root {
         return Some(StatePath::Root);
     }
+
     let relative = cleaned.strip_prefix(DOCKER_ROOT).ok()?;
     let (name, subpath) =
         SHARED_DIRS.iter().find_map(|name| Some((name, relative.strip_prefix(name).ok()?)))?;
     let dir = engine_root.join(name);
+
     // A volume that only a Docker installation has remains accessible, so that its data can be migrated.
     let is_docker_data = cleaned.exists() && !dir.join(subpath).exists();
     (!is_docker_data).then(|| split_at_content(dir, subpath))
@@ -73,6 +79,7 @@ fn split_at_content(dir: PathBuf, subpath: &Path) -> StatePath {
     if content.as_os_str().is_empty() {
         return StatePath::Shared { dir, subpath: subpath.to_owned() };
     }
+
     let dir = dir.components().chain(subpath.components().take(CONTENT_DEPTH)).collect();
     StatePath::Shared { dir, subpath: content }
 }
@@ -80,11 +87,10 @@ fn split_at_content(dir: PathBuf, subpath: &Path) -> StatePath {
 /// Returns whether a bind mount of `source` contains a part of the engine's state.
 pub fn overlaps(source: &Path, engine_root: &Path) -> bool {
     let source = clean_path(source);
-    let is_shared_dir = |name: &&str| source.starts_with(Path::new(DOCKER_ROOT).join(name));
     source.starts_with(engine_root)
         || engine_root.starts_with(&source)
         || source == Path::new(DOCKER_ROOT)
-        || SHARED_DIRS.iter().any(is_shared_dir)
+        || SHARED_DIRS.iter().any(|name| source.starts_with(Path::new(DOCKER_ROOT).join(name)))
 }
 
 #[cfg(test)]

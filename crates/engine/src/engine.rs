@@ -190,7 +190,9 @@ impl ContainerEntry {
     fn set_paused(&self, is_paused: bool) {
         let mut live = self.live();
         live.is_paused = is_paused;
-        live.pause_count += u64::from(is_paused);
+        if is_paused {
+            live.pause_count += 1;
+        }
     }
 
     /// Returns whether a shim has set up the container and its main process exists.
@@ -241,27 +243,35 @@ impl Engine {
                 .await
                 .map_err(EngineError::io(format!("create {}", dir.display())))?;
         }
-        let (driver, parent) = (config.runtime.cgroup_driver, config.cgroup_parent.clone());
-        let detect = move || crate::cgroup::driver::Layout::detect(driver, &parent);
-        let cgroups = spawn_blocking(detect).await??;
-        let cgroup = cgroups.default_cgroup("any");
+
+        let driver = config.runtime.cgroup_driver;
+        let parent = config.cgroup_parent.clone();
+        let cgroups =
+            spawn_blocking(move || crate::cgroup::driver::Layout::detect(driver, &parent))
+                .await??;
+
         // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
         // opens, and creating a container fails with the same error.
+        let cgroup = cgroups.default_cgroup("any");
         if let Err(error) =
             spawn_blocking(move || crate::cgroup::prepare_ancestors(&cgroup)).await?
         {
             tracing::warn!(%error, "failed to prepare cgroups; containers cannot be started");
         }
+
         let images = ImageStore::open(config.root.join("images"), config.registries.clone());
         let images = images.await.map_err(EngineError::Image)?;
+
         let root = config.root.clone();
         if let Err(error) = spawn_blocking(move || crate::docker_root::create_layout(&root)).await?
         {
             tracing::warn!(%error, "failed to create the view of Docker's data directory");
         }
+
         let dir = config.root.join("volumes");
         let volumes = spawn_blocking(move || VolumeStore::open(dir)).await??;
         let volumes = volumes.with_plugins(Registry::new(config.plugin_dirs.clone()));
+
         let inner = Inner {
             config,
             cgroups,
@@ -275,6 +285,7 @@ impl Engine {
             shutdown: CancellationToken::new(),
         };
         let engine = Self { inner: Arc::new(inner) };
+
         engine.restore().await?;
         engine.volumes().release_stale_plugin_mounts().await?;
         engine.watch_resolv_conf();
@@ -340,6 +351,7 @@ impl Engine {
         if let Some(entry) = named.filter(|e| !e.is_plugin()).or_else(|| table.by_id.get(id)) {
             return Ok(entry.clone());
         }
+
         let mut matches =
             table.by_id.iter().filter(|(full_id, e)| full_id.starts_with(id) && !e.is_plugin());
         match (matches.next(), matches.next()) {
@@ -358,6 +370,7 @@ impl Engine {
         if let Some(binary) = &*cached {
             return Ok(binary.clone());
         }
+
         let path = &self.inner.config.shim_path;
         let binary = ShimBinary::copy_from(path)
             .map_err(EngineError::io(format!("copy the shim {}", path.display())))?;

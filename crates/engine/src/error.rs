@@ -1,5 +1,6 @@
 //! Engine errors, grouped by how the caller can handle them.
 
+use std::fmt::Display;
 use std::path::PathBuf;
 
 /// Error from an engine operation. The message is shown to users in the task status.
@@ -84,6 +85,14 @@ impl EngineError {
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let context = context.into();
         move |source| Self::Io { context, source }
+    }
+
+    /// Returns a function that reports a problem with the spec of `container`.
+    pub(crate) fn invalid_spec<E: Display>(container: &str) -> impl FnOnce(E) -> Self {
+        move |error| Self::InvalidSpec {
+            container: container.to_owned(),
+            message: error.to_string(),
+        }
     }
 
     /// Returns the message without the container name, for callers that already identify the container.

@@ -34,24 +34,30 @@ pub trait ImageReferences: Send + Sync {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Watermarks(Option<(u64, u64)>);
 
-impl FromStr for Watermarks {
-    type Err = String;
+/// Text that is not a valid [`Watermarks`] value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid watermarks \"{0}\": expected off or HIGH:LOW percentages with HIGH greater than LOW, \
+     such as 85:75"
+)]
+pub struct InvalidWatermarks(String);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Watermarks {
+    type Err = InvalidWatermarks;
+
+    fn from_str(text: &str) -> Result<Self, InvalidWatermarks> {
         if text == "off" {
             return Ok(Self(None));
         }
-        let parsed = text.split_once(':').and_then(|(high, low)| {
-            let (high, low): (u64, u64) = (high.parse().ok()?, low.parse().ok()?);
-            (low < high && high <= 100).then_some((high, low))
-        });
-        let invalid = || {
-            format!(
-                "invalid watermarks \"{text}\": expected off or HIGH:LOW percentages with HIGH \
-                 greater than LOW, such as 85:75"
-            )
-        };
-        Ok(Self(Some(parsed.ok_or_else(invalid)?)))
+
+        if let Some((high, low)) = text.split_once(':')
+            && let (Ok(high), Ok(low)) = (high.parse::<u64>(), low.parse::<u64>())
+            && low < high
+            && high <= 100
+        {
+            return Ok(Self(Some((high, low))));
+        }
+        Err(InvalidWatermarks(text.to_owned()))
     }
 }
 
@@ -64,11 +70,13 @@ pub async fn run(
 ) {
     let Watermarks(Some((high_watermark, low_watermark))) = watermarks else { return };
     let mut last_used = HashMap::new();
+
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let now = SystemTime::now();
         last_used.extend(images_in_use(&engine).into_iter().map(|id| (id, now)));
         last_used.retain(|_, used_at| *used_at + USAGE_RETENTION > now);
+
         if disk_usage_percent(&dir).await < high_watermark {
             continue;
         }
@@ -94,6 +102,7 @@ async fn remove_unused_images(
     last_used.retain(|id, _| candidates.iter().any(|candidate| candidate.id == *id));
     let candidates = eviction_order(candidates, last_used, now);
     let protected = protected_images(engine, references, &candidates).await?;
+
     for candidate in candidates.iter().filter(|candidate| !protected.contains(&candidate.id)) {
         if disk_usage_percent(dir).await < low_watermark {
             break;
@@ -116,6 +125,7 @@ async fn protected_images(
     let ids: HashSet<&String> = candidates.iter().map(|candidate| &candidate.id).collect();
     let mut images = engine.images().list().await?;
     images.retain(|image| image.repo_digests.is_empty() && ids.contains(&image.id));
+
     Ok(references.referenced_ids(&images).await.unwrap_or_else(|error| {
         tracing::warn!(%error, "keeping unused images that were not pulled from a registry");
         images.into_iter().map(|image| image.id).collect()
@@ -129,11 +139,10 @@ fn eviction_order(
     now: SystemTime,
 ) -> Vec<GcCandidate> {
     let age = |candidate: &GcCandidate| {
-        let last = last_used
-            .get(&candidate.id)
-            .map_or(candidate.stored_at, |last_used| candidate.stored_at.max(*last_used));
-        now.duration_since(last).unwrap_or_default()
+        let used_at = last_used.get(&candidate.id).unwrap_or(&candidate.stored_at);
+        now.duration_since(candidate.stored_at.max(*used_at)).unwrap_or_default()
     };
+
     candidates.retain(|candidate| age(candidate) >= MIN_AGE);
     candidates.sort_by_key(|candidate| Reverse(age(candidate)));
     candidates
@@ -161,7 +170,7 @@ mod tests {
         assert_eq!("85:75".parse(), Ok(Watermarks(Some((85, 75)))));
         assert_eq!("off".parse(), Ok(Watermarks(None)));
         for invalid in ["85", "75:85", "101:5", "a:b", ""] {
-            let error = invalid.parse::<Watermarks>().unwrap_err();
+            let error = invalid.parse::<Watermarks>().unwrap_err().to_string();
             assert!(error.contains("as 85:75"), "{error}");
         }
     }

@@ -32,7 +32,7 @@ pub use engine::{
 pub use error::EngineError;
 pub use log::{LogLine, LogOptions, LogStream};
 pub use runtime_config::RuntimeConfig;
-pub use signal::parse_signal;
+pub use signal::{InvalidSignal, parse_signal};
 pub use spec::*;
 pub use state::{CheckResult, Container, ContainerState, HealthLog, HealthState, Phase};
 pub use swarm_shim::exit::ExitStatus;

@@ -94,9 +94,11 @@ impl Registry {
         if self.dirs.is_empty() {
             return;
         }
+
         let dirs = self.dirs.clone();
         // The task fails only if the runtime is shutting down.
         let Ok(found) = spawn_blocking(move || discovery::scan(&dirs)).await else { return };
+
         let mut table = self.table.lock();
         let mut previous = std::mem::take(&mut table.discovered);
         table.invalid.clear();
@@ -104,11 +106,14 @@ impl Registry {
             let key = base_name(&name).to_owned();
             match address {
                 Ok(address) => {
+                    // An unchanged plugin keeps the result of its handshake.
                     let known = previous.remove(&key).filter(|known| *known.address() == address);
                     let plugin = known.unwrap_or_else(|| spawn_activation(&name, address));
                     table.discovered.insert(key, plugin);
                 }
-                Err(reason) => drop(table.invalid.insert(key, reason)),
+                Err(error) => {
+                    table.invalid.insert(key, error.to_string());
+                }
             }
         }
     }
@@ -118,11 +123,13 @@ impl Registry {
         self.refresh().await;
         let plugins = self.volume_plugins();
         let results = join_all(plugins.iter().map(|plugin| plugin.probe())).await;
-        let invalid = self.table.lock().invalid.clone().into_iter();
-        let invalid = invalid.map(|(plugin, reason)| PluginError::InvalidSpec { plugin, reason });
-        let errors = results.into_iter().filter_map(Result::err);
-        let errors = errors.filter(|error| !matches!(error, PluginError::NotVolumeDriver(_)));
-        errors.chain(invalid).collect()
+
+        let mut errors: Vec<PluginError> = results.into_iter().filter_map(Result::err).collect();
+        errors.retain(|error| !matches!(error, PluginError::NotVolumeDriver(_)));
+        for (plugin, reason) in self.table.lock().invalid.clone() {
+            errors.push(PluginError::InvalidSpec { plugin, reason });
+        }
+        errors
     }
 
     /// Returns the plugins that are not known to be of another type, sorted by name.
@@ -135,9 +142,14 @@ impl Registry {
     /// Returns a plugin without contacting it.
     pub(crate) async fn find(&self, name: &str) -> Result<Arc<Plugin>, PluginError> {
         self.refresh().await;
-        let (table, key) = (self.table.lock(), base_name(name));
-        let plugin = table.registered.get(key).or_else(|| table.discovered.get(key));
-        plugin.cloned().ok_or_else(|| match table.invalid.get(key) {
+
+        let table = self.table.lock();
+        let key = base_name(name);
+        if let Some(plugin) = table.registered.get(key).or_else(|| table.discovered.get(key)) {
+            return Ok(plugin.clone());
+        }
+
+        Err(match table.invalid.get(key) {
             Some(reason) => {
                 PluginError::InvalidSpec { plugin: name.to_owned(), reason: reason.clone() }
             }

@@ -7,31 +7,44 @@ use swarm_image::excerpt;
 const RT_MIN: i32 = 34;
 const RT_MAX: i32 = 64;
 
+/// Text that is neither the name nor the number of a signal.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid signal: {}", excerpt(.0))]
+pub struct InvalidSignal(String);
+
 /// Parses a signal number or name. The `SIG` prefix is optional.
-pub fn parse_signal(text: &str) -> Result<i32, String> {
+pub fn parse_signal(text: &str) -> Result<i32, InvalidSignal> {
     let upper = text.to_ascii_uppercase();
-    let number =
-        text.parse().ok().or_else(|| from_name(upper.strip_prefix("SIG").unwrap_or(&upper)));
-    let number = number.filter(|number| (1..=RT_MAX).contains(number));
-    number.ok_or_else(|| format!("invalid signal: {}", excerpt(text)))
+    let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+
+    match text.parse().ok().or_else(|| from_name(name)) {
+        Some(number @ 1..=RT_MAX) => Ok(number),
+        _ => Err(InvalidSignal(text.to_owned())),
+    }
 }
 
 fn from_name(name: &str) -> Option<i32> {
-    let offset = |prefix: &str| {
-        let offset = name.strip_prefix(prefix)?.parse::<u8>().ok().map(i32::from);
-        offset.filter(|offset| *offset <= RT_MAX - RT_MIN)
-    };
+    if let Some(offset) = name.strip_prefix("RTMIN+") {
+        return Some(RT_MIN + parse_offset(offset)?);
+    }
+    if let Some(offset) = name.strip_prefix("RTMAX-") {
+        return Some(RT_MAX - parse_offset(offset)?);
+    }
+
     match name {
         "CLD" => Some(libc::SIGCHLD),
         "IOT" => Some(libc::SIGABRT),
         "POLL" => Some(libc::SIGIO),
         "RTMIN" => Some(RT_MIN),
         "RTMAX" => Some(RT_MAX),
-        _ => offset("RTMIN+")
-            .map(|offset| RT_MIN + offset)
-            .or_else(|| offset("RTMAX-").map(|offset| RT_MAX - offset))
-            .or_else(|| format!("SIG{name}").parse::<Signal>().ok().map(|signal| signal as i32)),
+        _ => format!("SIG{name}").parse::<Signal>().ok().map(|signal| signal as i32),
     }
+}
+
+/// Parses the distance of a real-time signal from one end of the range.
+fn parse_offset(text: &str) -> Option<i32> {
+    let offset = i32::from(text.parse::<u8>().ok()?);
+    (offset <= RT_MAX - RT_MIN).then_some(offset)
 }
 
 #[cfg(test)]
@@ -55,8 +68,11 @@ mod tests {
     #[test]
     fn rejects_unknown_and_out_of_range_signals() {
         for text in ["RTMIN+2147483647", "RTMIN+31", "RTMIN-1", "RTMIN+x", "0", "65", "SIG42"] {
-            assert_eq!(parse_signal(text).unwrap_err(), format!("invalid signal: {text}"));
+            assert_eq!(
+                parse_signal(text).unwrap_err().to_string(),
+                format!("invalid signal: {text}")
+            );
         }
-        assert!(parse_signal(&"x".repeat(3 << 20)).unwrap_err().len() < 200);
+        assert!(parse_signal(&"x".repeat(3 << 20)).unwrap_err().to_string().len() < 200);
     }
 }

@@ -235,13 +235,12 @@ impl Default for LogLimits {
 
 impl From<&swarm_image::Healthcheck> for Healthcheck {
     fn from(image: &swarm_image::Healthcheck) -> Self {
-        let positive_nanos = |nanos: i64| u64::try_from(nanos).ok().filter(|n| *n > 0);
         Self {
             test: image.test.clone(),
-            interval: positive_nanos(image.interval).map(Duration::from_nanos),
-            timeout: positive_nanos(image.timeout).map(Duration::from_nanos),
-            start_period: positive_nanos(image.start_period).map(Duration::from_nanos),
-            start_interval: positive_nanos(image.start_interval).map(Duration::from_nanos),
+            interval: positive_duration(image.interval),
+            timeout: positive_duration(image.timeout),
+            start_period: positive_duration(image.start_period),
+            start_interval: positive_duration(image.start_interval),
             retries: u32::try_from(image.retries).ok().filter(|n| *n > 0),
         }
     }
@@ -249,9 +248,6 @@ impl From<&swarm_image::Healthcheck> for Healthcheck {
 
 impl From<&Healthcheck> for swarm_image::Healthcheck {
     fn from(check: &Healthcheck) -> Self {
-        let nanos = |time: Option<Duration>| {
-            time.map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
-        };
         Self {
             test: check.test.clone(),
             interval: nanos(check.interval),
@@ -261,6 +257,20 @@ impl From<&Healthcheck> for swarm_image::Healthcheck {
             retries: check.retries.unwrap_or(0).into(),
         }
     }
+}
+
+/// Converts a duration of an image config, which is in nanoseconds and unset unless positive.
+fn positive_duration(nanos: i64) -> Option<Duration> {
+    non_zero(u64::try_from(nanos).ok().map(Duration::from_nanos))
+}
+
+/// The inverse of [`positive_duration`].
+fn nanos(time: Option<Duration>) -> i64 {
+    i64::try_from(time.unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
+}
+
+fn non_zero(time: Option<Duration>) -> Option<Duration> {
+    time.filter(|time| !time.is_zero())
 }
 
 /// Health check configuration of an image or service. Unset durations use Docker's defaults.
@@ -279,7 +289,6 @@ pub struct Healthcheck {
 impl Healthcheck {
     /// Fills unset fields from `base`.
     pub fn with_defaults(&self, base: Self) -> Self {
-        let non_zero = |time: Option<Duration>| time.filter(|time| !time.is_zero());
         Self {
             test: if self.test.is_empty() { base.test } else { self.test.clone() },
             interval: non_zero(self.interval).or(base.interval),

@@ -206,39 +206,33 @@ impl Record {
 
     /// Applies the options for the next run.
     pub fn apply_start_options(&mut self, options: StartOptions) {
-        let StartOptions {
-            network,
-            users,
-            hostname,
-            address,
-            hosts,
-            resolv_conf,
-            env,
-            pid,
-            ipc,
-            files: _,
-            secret_env: _,
-            metadata,
-        } = options;
-        self.metadata = metadata.unwrap_or_else(|| std::mem::take(&mut self.metadata));
-        let (spec, plan) = (&mut self.spec, &mut self.plan);
-        if let Some(hostname) = hostname {
-            let is_hostname_var =
-                |entry: &&mut String| **entry == format!("HOSTNAME={}", plan.hostname);
-            if let Some(entry) = plan.env.iter_mut().find(is_hostname_var) {
+        if let Some(metadata) = options.metadata {
+            self.metadata = metadata;
+        }
+        let Self { spec, plan, .. } = self;
+
+        if let Some(hostname) = options.hostname {
+            let old_variable = format!("HOSTNAME={}", plan.hostname);
+            if let Some(entry) = plan.env.iter_mut().find(|entry| **entry == old_variable) {
                 *entry = format!("HOSTNAME={hostname}");
             }
             plan.hostname = hostname;
         }
-        if users.is_some() {
-            plan.id_map.clone_from(&users);
-            spec.users = users;
+        if options.users.is_some() {
+            plan.id_map.clone_from(&options.users);
+            spec.users = options.users;
         }
-        plan.network.clone_from(&network);
-        plan.pid.clone_from(&pid);
-        plan.ipc.clone_from(&ipc);
-        plan.run_env = env;
-        (spec.network, spec.pid, spec.ipc) = (network, pid, ipc);
-        (spec.address, spec.hosts, spec.resolv_conf) = (address, hosts, resolv_conf);
+
+        plan.network.clone_from(&options.network);
+        plan.pid.clone_from(&options.pid);
+        plan.ipc.clone_from(&options.ipc);
+        plan.run_env = options.env;
+
+        spec.network = options.network;
+        spec.pid = options.pid;
+        spec.ipc = options.ipc;
+        spec.address = options.address;
+        spec.hosts = options.hosts;
+        spec.resolv_conf = options.resolv_conf;
     }
 }

@@ -26,7 +26,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::spawn_blocking;
 
 pub use self::copy::{ActiveCopy, Copies, StagedCopy};
-use self::device::ExternalStorage;
+use self::device::{ExternalStorage, StorageError};
 pub use self::driver::anonymous_name;
 use self::driver::local_driver;
 use self::plugin::PluginState;
@@ -121,8 +121,10 @@ impl VolumeStore {
         fs::create_dir_all(&root).map_err(EngineError::io("create volume directory"))?;
         // The kernel lists mount points by their canonical paths.
         let root = fs::canonicalize(&root).map_err(EngineError::io("resolve volume directory"))?;
+
         record::recover(&root).map_err(EngineError::io("list volumes"))?;
         finish_removals(&root).map_err(EngineError::io("list volumes"))?;
+
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
         Ok(Self {
             root,
@@ -146,8 +148,11 @@ impl VolumeStore {
 
     /// Sends an event. The send only fails if there are no subscribers.
     fn emit_for_driver(&self, action: VolumeAction, name: &str, driver: &str) {
-        let (name, driver) = (name.to_owned(), driver.to_owned());
-        let _ = self.events.send(VolumeEvent { action, name, driver });
+        let _ = self.events.send(VolumeEvent {
+            action,
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+        });
         self.changes.send_replace(());
     }
 
@@ -170,13 +175,16 @@ impl VolumeStore {
         if let Some(volume) = self.ensure_plugin_volume(&request).await? {
             return Ok(volume);
         }
-        let (store, name) = (self.clone(), name.to_owned());
+
+        let store = self.clone();
+        let name = name.to_owned();
         spawn_blocking(move || store.ensure_exists(&name, labels, options, false)).await?
     }
 
     /// Returns the volume named `name`, or [`EngineError::VolumeNotFound`] if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Volume, EngineError> {
-        let (store, name) = (self.clone(), name.to_owned());
+        let store = self.clone();
+        let name = name.to_owned();
         spawn_blocking(move || store.load(&name)).await?
     }
 
@@ -204,7 +212,8 @@ impl VolumeStore {
 
     /// Removes the directory of a volume. For a plugin volume, it contains only the record.
     async fn remove_directory(&self, name: &str) -> Result<(), EngineError> {
-        let (store, name) = (self.clone(), name.to_owned());
+        let store = self.clone();
+        let name = name.to_owned();
         spawn_blocking(move || store.remove_blocking(&name)).await?
     }
 
@@ -219,6 +228,7 @@ impl VolumeStore {
             if let Some(container) = self.containers_using(name).into_iter().next() {
                 return Err(EngineError::VolumeInUse { volume: name.to_owned(), container });
             }
+
             // The mounted filesystem is external to the volume and must not be deleted.
             device::unmount(&volume.mountpoint)
                 .map_err(EngineError::io(format!("unmount volume {name}")))?;
@@ -226,15 +236,17 @@ impl VolumeStore {
                 // The mount point should be empty. Otherwise this fails without deleting any data.
                 fs::remove_dir(&volume.mountpoint).map_err(context())?;
             }
+
             // Rename the directory first, so that a crash cannot leave a partial volume.
-            let create_trash =
-                || tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root);
-            let trash =
-                swarm_disk::with_reserved_space(&self.root, create_trash).map_err(context())?;
+            let trash = swarm_disk::with_reserved_space(&self.root, || {
+                tempfile::Builder::new().prefix(TRASH_PREFIX).tempdir_in(&self.root)
+            })
+            .map_err(context())?;
             swarm_disk::rename(&self.root.join(name), &trash.path().join(VOLUME_DATA_DIR))
                 .map_err(context())?;
             (trash, volume.driver)
         };
+
         self.emit_for_driver(VolumeAction::Destroy, name, &driver);
         swarm_disk::remove_tree(&trash.keep()).map_err(context())
     }
@@ -272,13 +284,15 @@ impl VolumeStore {
     ) -> Result<Volume, EngineError> {
         check_name(name)?;
         let invalid = |reason: String| EngineError::InvalidVolume { name: name.to_owned(), reason };
-        ExternalStorage::parse(&options).map_err(invalid)?;
+        ExternalStorage::parse(&options).map_err(|error| invalid(error.to_string()))?;
+
         let lock = self.volume_lock(name);
         let _guard = lock.lock();
         let existing = match self.load(name) {
             Err(EngineError::VolumeNotFound(_)) => None,
             other => Some(other?),
         };
+
         let is_new = existing.is_none();
         let volume = match existing {
             Some(existing) if existing.is_plugin() => return Err(existing.driver_conflict()),
@@ -308,6 +322,7 @@ impl VolumeStore {
                 mountpoint: self.root.join(name).join(VOLUME_DATA_DIR),
             },
         };
+
         self.write(&volume).map_err(EngineError::io(format!("create volume {name}")))?;
         if is_new {
             self.emit(VolumeAction::Create, name);
@@ -325,20 +340,24 @@ impl VolumeStore {
     /// Mounts the volume if necessary and returns its mount source. The caller must have acquired the volume. For a
     /// network filesystem, this blocks until the server responds or the kernel times out.
     pub(crate) fn mount_source(&self, volume: &Volume) -> Result<MountSource, EngineError> {
-        let mount_error = |reason| EngineError::VolumeMount { volume: volume.name.clone(), reason };
+        let mount_error = |error: StorageError| EngineError::VolumeMount {
+            volume: volume.name.clone(),
+            reason: error.to_string(),
+        };
         let data_dir_source = MountSource {
             path: volume.mountpoint.clone(),
             read_only: false,
             recursive: false,
             flags: libc::MOUNT_ATTR_NODEV,
         };
+
         match ExternalStorage::parse(&volume.options).map_err(mount_error)? {
             None => Ok(data_dir_source),
             Some(ExternalStorage::HostPath { path, read_only, recursive, flags }) => {
                 if path.exists() {
                     Ok(MountSource { path, read_only, recursive, flags })
                 } else {
-                    Err(mount_error(format!("{} does not exist on this node", path.display())))
+                    Err(mount_error(StorageError::MissingHostPath(path)))
                 }
             }
             Some(device) => {
@@ -396,6 +415,7 @@ impl VolumeStore {
             }
             !users.is_empty()
         });
+
         if unused.is_empty() {
             return;
         }
@@ -421,14 +441,17 @@ impl VolumeStore {
 
 /// Completes removals that were interrupted by a crash. Runs in a background thread because it can be slow.
 fn finish_removals(root: &Path) -> std::io::Result<()> {
-    let entries = fs::read_dir(root)?.collect::<Result<Vec<_>, _>>()?;
-    let is_trash = |entry: &fs::DirEntry| {
-        entry.file_name().as_encoded_bytes().starts_with(TRASH_PREFIX.as_bytes())
-    };
-    let dirs: Vec<PathBuf> = entries.iter().filter(|e| is_trash(e)).map(|e| e.path()).collect();
+    let mut dirs = Vec::new();
+    for entry in fs::read_dir(root)? {
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().starts_with(TRASH_PREFIX.as_bytes()) {
+            dirs.push(entry.path());
+        }
+    }
     if dirs.is_empty() {
         return Ok(());
     }
+
     std::thread::Builder::new().name("remove-volumes".to_owned()).spawn(move || {
         for trash in dirs {
             if let Err(error) = swarm_disk::remove_tree(&trash) {
@@ -447,6 +470,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), EngineError> {
     if is_first_valid && is_rest_valid && name.len() <= MAX_NAME_LEN {
         return Ok(());
     }
+
     let reason =
         "name must match [a-zA-Z0-9][a-zA-Z0-9_.-]* and be at most 255 characters long".to_owned();
     Err(EngineError::InvalidVolume { name: name.to_owned(), reason })

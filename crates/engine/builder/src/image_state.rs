@@ -154,7 +154,9 @@ impl ImageState {
             Instruction::Env(pairs) => {
                 for (name, value) in pairs {
                     self.build_args.remove(&name);
-                    self.config.set_env_var(format!("{name}={value}"))?;
+                    self.config
+                        .set_env_var(format!("{name}={value}"))
+                        .map_err(|error| error.to_string())?;
                 }
             }
             Instruction::Expose(ports) => self.expose(&ports)?,
@@ -166,7 +168,7 @@ impl ImageState {
             Instruction::Onbuild(text) => self.config.on_build.push(text),
             Instruction::Shell(args) => self.config.shell = args,
             Instruction::StopSignal(name) => {
-                parse_signal(&name)?;
+                parse_signal(&name).map_err(|error| error.to_string())?;
                 self.config.stop_signal = name;
             }
             Instruction::User(name) => self.config.user = name,
@@ -191,7 +193,10 @@ impl ImageState {
         if ports.iter().filter(|port| port.contains('-')).count() > MAX_PORT_RANGES {
             return Err(format!("EXPOSE has more than {MAX_PORT_RANGES} port ranges"));
         }
-        ports.iter().try_for_each(|port| self.config.expose(port))
+        ports
+            .iter()
+            .try_for_each(|port| self.config.expose(port))
+            .map_err(|error| error.to_string())
     }
 
     /// Returns the size in bytes of the configuration and history strings.

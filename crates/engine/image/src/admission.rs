@@ -89,7 +89,8 @@ impl ImageStore {
         options: &AdmissionOptions,
     ) -> Result<Option<String>> {
         let manifest = Some(image.digest.clone());
-        self.enforce(self.find_violation(name, &image.id, manifest, options).await?)
+        let violation = self.find_violation(name, &image.id, manifest, options).await?;
+        self.enforce(violation)
     }
 
     /// Like [`Self::admit`], for content that is not in the store, such as a plugin.
@@ -104,13 +105,13 @@ impl ImageStore {
 
     /// Fails with [`ImageError::Rejected`] and counts the rejection if `violation` is enforced. Otherwise returns its warning.
     pub fn enforce(&self, violation: Option<PolicyViolation>) -> Result<Option<String>> {
-        match violation {
-            Some(violation) if violation.is_enforced => {
-                self.inner.rejections.fetch_add(1, Ordering::Relaxed);
-                Err(ImageError::Rejected(violation.message))
-            }
-            violation => Ok(violation.map(|violation| violation.message)),
+        let Some(violation) = violation else { return Ok(None) };
+        if !violation.is_enforced {
+            return Ok(Some(violation.message));
         }
+
+        self.inner.rejections.fetch_add(1, Ordering::Relaxed);
+        Err(ImageError::Rejected(violation.message))
     }
 
     /// Returns how often the policy has rejected an image since the store was opened.
@@ -128,9 +129,13 @@ impl ImageStore {
         options: &AdmissionOptions,
     ) -> Result<Option<PolicyViolation>> {
         let Some(admission) = self.active_admission() else { return Ok(None) };
-        let (name, id) = (name.to_owned(), id.to_owned());
-        let candidate = self.with_inner(move |inner| Ok(inner.describe(name, &id, manifest)));
-        Ok(admission.check(self, &candidate.await?, options).await)
+
+        let name = name.to_owned();
+        let id = id.to_owned();
+        let candidate =
+            self.with_inner(move |inner| Ok(inner.describe(name, &id, manifest))).await?;
+
+        Ok(admission.check(self, &candidate, options).await)
     }
 
     /// Returns the digest that `reference` has in its registry, if that is one of `manifests` or an index that lists one.
@@ -140,10 +145,12 @@ impl ImageStore {
         manifests: &[String],
         options: &AdmissionOptions,
     ) -> Result<Option<String>> {
-        let (name, auth) = (reference.to_string(), options.auth.clone());
+        let name = reference.to_string();
         let (_, bytes, digest) =
-            self.fetch_document(&name, auth, options.restriction.as_ref()).await?;
-        Ok((manifests.contains(&digest) || lists_any(&bytes, manifests)).then_some(digest))
+            self.fetch_document(&name, options.auth.clone(), options.restriction.as_ref()).await?;
+
+        let is_confirmed = manifests.contains(&digest) || lists_any(&bytes, manifests);
+        Ok(is_confirmed.then_some(digest))
     }
 
     fn active_admission(&self) -> Option<&Arc<dyn Admission>> {
@@ -152,46 +159,69 @@ impl ImageStore {
 }
 
 impl Inner {
+    /// Collects the digests, names and provenance of the image with this ID.
+    ///
+    /// `manifest` narrows the result to one manifest, unless `name` selects the image by ID.
     fn describe(&self, name: String, id: &str, manifest: Option<String>) -> Candidate {
-        let records = self.catalog.records();
-        let mut records: Vec<_> = records.images.iter().filter(|record| record.id == id).collect();
+        let catalog = self.catalog.records();
+        let mut records: Vec<_> = catalog.images.iter().filter(|record| record.id == id).collect();
         let reference = requested_reference(&name, id, &records);
-        let manifest = manifest.filter(|_| reference.is_some());
-        records.retain(|record| manifest.as_ref().is_none_or(|digest| *digest == record.digest));
-        // The images of an index for other platforms have no record.
+
         let manifests = match manifest {
-            Some(manifest) => vec![manifest],
-            None => records.iter().map(|record| record.digest.clone()).collect(),
+            Some(manifest) if reference.is_some() => {
+                // This may leave no record: an index's images for other platforms have none.
+                records.retain(|record| record.digest == manifest);
+                vec![manifest]
+            }
+            _ => records.iter().map(|record| record.digest.clone()).collect(),
         };
-        let is_index = |digest: &&str| {
-            self.blobs.read_json(digest).is_ok_and(|bytes| lists_any(&bytes, &manifests))
-        };
-        let pinned = records.iter().flat_map(|record| record.pinned_digests());
-        let mut indexes: Vec<String> = pinned.filter(is_index).map(str::to_owned).collect();
-        indexes.sort();
-        indexes.dedup();
-        let parse = |name: &String| ImageRef::parse(name).ok();
+
         let names = records.iter().flat_map(|record| record.digests.iter().chain(&record.tags));
         let pulled_from = records.iter().flat_map(|record| &record.pulled_from);
         Candidate {
-            names: names.filter_map(parse).collect(),
-            pulled_from: pulled_from.filter_map(parse).collect(),
-            predates_pull: records.iter().any(|record| record.predates_pull),
             name,
             reference,
+            indexes: self.indexes_listing(&manifests, &records),
             manifests,
-            indexes,
+            names: names.filter_map(|name| ImageRef::parse(name).ok()).collect(),
+            pulled_from: pulled_from.filter_map(|name| ImageRef::parse(name).ok()).collect(),
+            predates_pull: records.iter().any(|record| record.predates_pull),
         }
+    }
+
+    /// Returns the sorted digests of the stored indexes that are pinned by `records` and list one
+    /// of `manifests`.
+    fn indexes_listing(&self, manifests: &[String], records: &[&ImageRecord]) -> Vec<String> {
+        let mut indexes = Vec::new();
+        for digest in records.iter().flat_map(|record| record.pinned_digests()) {
+            if let Ok(document) = self.blobs.read_json(digest)
+                && lists_any(&document, manifests)
+            {
+                indexes.push(digest.to_owned());
+            }
+        }
+
+        indexes.sort();
+        indexes.dedup();
+        indexes
     }
 }
 
 /// Parses `name`, unless it is a prefix of the image's ID or digest.
 fn requested_reference(name: &str, id: &str, records: &[&ImageRecord]) -> Option<ImageRef> {
-    let reference = ImageRef::parse(name).ok().filter(|_| !name.starts_with("sha256:"))?;
-    let is_tag = records.iter().any(|record| record.tags.contains(&reference.tagged_name()));
-    let mut digests = records.iter().map(|record| record.digest.as_str()).chain([id]);
-    let is_prefix = digests.any(|text| digest::hex_part(text).is_ok_and(|h| h.starts_with(name)));
-    (is_tag || !is_prefix).then_some(reference)
+    if name.starts_with("sha256:") {
+        return None;
+    }
+
+    // A name such as `db` is both a valid reference and a possible prefix. A tag takes precedence.
+    let reference = ImageRef::parse(name).ok()?;
+    if records.iter().any(|record| record.tags.contains(&reference.tagged_name())) {
+        return Some(reference);
+    }
+
+    let is_prefix = digest::has_hex_prefix(id, name)
+        || records.iter().any(|record| digest::has_hex_prefix(&record.digest, name));
+    if is_prefix { None } else { Some(reference) }
 }
 
 /// Returns whether `document` is an index that lists one of `manifests`.

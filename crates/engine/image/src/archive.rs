@@ -104,15 +104,18 @@ struct ArchiveContents {
 
 impl ArchiveContents {
     fn read(inner: &Inner, archive: impl Read) -> Result<Self> {
-        let malformed = |e| entries::read_error("image archive", &e);
-        let decompressed = compression::decompress_any(archive).map_err(malformed)?;
-        let (mut contents, mut count) = (Self::default(), 0);
+        let decompressed = compression::decompress_any(archive)
+            .map_err(|error| entries::read_error("image archive", &error))?;
+
+        let mut contents = Self::default();
+        let mut count = 0;
         entries::for_each(decompressed, "image archive", |entry| {
             count += 1;
             if count > MAX_FILES {
                 let subject = "the number of files in the image archive".to_owned();
                 return Err(ImageError::LimitExceeded { subject, limit: MAX_FILES as u64 });
             }
+
             let name = normalize_name(&entry_name(&entry.path_bytes())?);
             let target = entry.link_name_bytes().map(|target| entry_name(&target)).transpose()?;
             match entry.header().entry_type() {
@@ -131,6 +134,7 @@ impl ArchiveContents {
             }
             Ok(())
         })?;
+
         Ok(contents)
     }
 
@@ -168,6 +172,7 @@ impl ArchiveContents {
                     .to_owned(),
             ));
         };
+
         let mut loaded = Vec::new();
         for (digest, names) in images {
             if let Some(platform) = &options.platform
@@ -175,6 +180,7 @@ impl ArchiveContents {
             {
                 continue;
             }
+
             let names = if options.ignore_tags { Names::default() } else { names };
             loaded.extend(register(inner, &digest, names)?);
         }
@@ -195,6 +201,7 @@ impl ArchiveContents {
                 None => return Ok(name),
             }
         }
+
         let name = excerpt(name);
         Err(ImageError::Invalid(format!(
             "too many levels of links for \"{name}\" in the image archive"
@@ -207,12 +214,14 @@ impl ArchiveContents {
         if let Some(blob) = self.stored.get(&name) {
             return Ok(blob.clone());
         }
+
         let staged = self.files.remove(&name).ok_or_else(|| {
             let name = excerpt(&name);
             ImageError::Invalid(format!(
                 "referenced file \"{name}\" is missing from the image archive"
             ))
         })?;
+
         let blob = inner.blobs.commit(staged)?;
         self.stored.insert(name, blob.clone());
         Ok(blob)
@@ -222,17 +231,23 @@ impl ArchiveContents {
 /// Adds a stored image to the catalog.
 fn register(inner: &Inner, digest: &str, names: Names) -> Result<Vec<LoadedImage>> {
     check_count("the number of tags of an image", names.tags.len())?;
+
     let before = inner.catalog.records();
     let image = inner.register_image(digest, &names)?;
-    let to_loaded = |reference: Option<String>| {
-        let previous = reference.as_deref().and_then(|tag| before.find_by_tag(tag));
-        let replaced_id = previous.map(|record| record.id.clone()).filter(|id| *id != image.id);
-        LoadedImage { reference, digest: image.digest.clone(), id: image.id.clone(), replaced_id }
-    };
+
+    let untagged =
+        LoadedImage { reference: None, digest: image.digest, id: image.id, replaced_id: None };
     if names.tags.is_empty() {
-        return Ok(vec![to_loaded(None)]);
+        return Ok(vec![untagged]);
     }
-    Ok(names.tags.into_iter().map(Some).map(to_loaded).collect())
+
+    let mut loaded = Vec::new();
+    for tag in names.tags {
+        let replaced = before.find_by_tag(&tag).filter(|previous| previous.id != untagged.id);
+        let replaced_id = replaced.map(|previous| previous.id.clone());
+        loaded.push(LoadedImage { reference: Some(tag), replaced_id, ..untagged.clone() });
+    }
+    Ok(loaded)
 }
 
 /// Reads documents from the blob store, up to a total size limit.
@@ -248,11 +263,12 @@ impl<'a> DocumentReader<'a> {
 
     fn read(&mut self, digest: &str) -> Result<Vec<u8>> {
         let bytes = self.inner.blobs.read_json(digest)?;
-        let remaining_bytes = self.remaining_bytes.checked_sub(bytes.len() as u64);
-        self.remaining_bytes = remaining_bytes.ok_or_else(|| {
+        let Some(remaining_bytes) = self.remaining_bytes.checked_sub(bytes.len() as u64) else {
             let subject = "the total size of the documents in the image archive".to_owned();
-            ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES }
-        })?;
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_DOCUMENT_BYTES });
+        };
+
+        self.remaining_bytes = remaining_bytes;
         Ok(bytes)
     }
 }
@@ -269,6 +285,7 @@ fn check_layers(
     layer_cache: &mut LayerInfoCache,
 ) -> Result<Vec<Compression>> {
     let diff_ids = &config.rootfs.diff_ids;
+
     if diff_ids.len() != layers.len() {
         return Err(ImageError::Invalid(format!(
             "the archive has {} layers but its configuration has {}",
@@ -276,6 +293,7 @@ fn check_layers(
             diff_ids.len()
         )));
     }
+
     let mut compressions = Vec::with_capacity(layers.len());
     for (digest, diff_id) in layers.iter().zip(diff_ids) {
         let (actual, compression) = match layer_cache.get(digest) {
@@ -283,6 +301,7 @@ fn check_layers(
             None => inspect_layer(inner, digest)?,
         };
         super::blobs::verify_digest(&format!("the uncompressed layer {digest}"), diff_id, &actual)?;
+
         layer_cache.insert(digest.clone(), (actual, compression));
         compressions.push(compression);
     }
@@ -294,6 +313,7 @@ fn inspect_layer(inner: &Inner, digest: &str) -> Result<(String, Compression)> {
     let context = || format!("read layer {digest}");
     let (file, _) = inner.blobs.open_blob(digest)?;
     let (decompressed, compression) = compression::decompress(file).context(context)?;
+
     let actual = match compression {
         Compression::None => digest.to_owned(),
         _ => HashingReader::new(decompressed, MAX_BLOB_SIZE).finish().context(context)?.0,
@@ -312,9 +332,11 @@ fn entry_name(raw: &[u8]) -> Result<String> {
 
 /// Fails if `count` exceeds [`MAX_IMAGES`].
 fn check_count(subject: &str, count: usize) -> Result<()> {
-    let over_limit =
-        || ImageError::LimitExceeded { subject: subject.to_owned(), limit: MAX_IMAGES as u64 };
-    if count > MAX_IMAGES { Err(over_limit()) } else { Ok(()) }
+    if count > MAX_IMAGES {
+        let subject = subject.to_owned();
+        return Err(ImageError::LimitExceeded { subject, limit: MAX_IMAGES as u64 });
+    }
+    Ok(())
 }
 
 /// Removes `.`, `..` and repeated slashes from a name. The result is only used as a map key, never as a filesystem path.
@@ -331,7 +353,7 @@ fn normalize_name(name: &str) -> String {
 }
 
 /// Returns the archive path of a blob.
-fn blob_name(digest: &str) -> Result<String> {
+pub(super) fn blob_name(digest: &str) -> Result<String> {
     Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?))
 }
 

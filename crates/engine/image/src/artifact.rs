@@ -35,8 +35,9 @@ impl RemoteManifest {
     }
 
     pub(super) fn encode(document: &impl Serialize) -> Result<Self> {
-        let content = serde_json::to_vec(document);
-        Self::parse(content.map_err(|error| ImageError::Invalid(error.to_string()))?.into())
+        let content =
+            serde_json::to_vec(document).map_err(|error| ImageError::Invalid(error.to_string()))?;
+        Self::parse(content.into())
     }
 
     /// Parses the content as the manifest of an artifact or image. Fails for an index.

@@ -62,6 +62,7 @@ impl Blobs {
             }
             other => other.context(|| format!("open blob {digest}"))?,
         };
+
         let size = file.metadata().context(|| format!("stat blob {digest}"))?.len();
         Ok((file, size))
     }
@@ -75,10 +76,12 @@ impl Blobs {
                 limit: MAX_JSON_SIZE,
             });
         }
+
         let mut bytes = Vec::with_capacity(size as usize);
         file.take(MAX_JSON_SIZE)
             .read_to_end(&mut bytes)
             .context(|| format!("read blob {digest}"))?;
+
         verify_digest(&format!("blob {digest}"), digest, &digest::from_bytes(&bytes))?;
         Ok(bytes)
     }
@@ -91,9 +94,13 @@ impl Blobs {
     /// Returns the first blob with a size that differs from its descriptor in `manifest`. Descriptors without a size are
     /// skipped.
     pub(super) fn find_size_mismatch<'m>(&self, manifest: &'m Manifest) -> Option<&'m Descriptor> {
-        let length = |digest: &str| self.path(digest).ok()?.metadata().ok().map(|meta| meta.len());
-        let differs = |blob: &&Descriptor| length(&blob.digest) != Some(blob.size);
-        manifest.blobs().filter(|blob| blob.size > 0).find(differs)
+        manifest.blobs().find(|blob| blob.size > 0 && self.size(&blob.digest) != Some(blob.size))
+    }
+
+    /// Returns the size of a blob in bytes, or `None` if it is missing.
+    fn size(&self, digest: &str) -> Option<u64> {
+        let metadata = self.path(digest).ok()?.metadata().ok()?;
+        Some(metadata.len())
     }
 
     /// Writes a stream to a temporary file while computing its digest.
@@ -103,6 +110,7 @@ impl Blobs {
         let mut hasher = Hasher::new();
         let mut size = 0;
         let mut chunk = vec![0; CHUNK_SIZE];
+
         loop {
             let n = match reader.read(&mut chunk) {
                 Ok(0) => break,
@@ -110,6 +118,7 @@ impl Blobs {
                 Err(e) if e.kind() == std::io::ErrorKind::Interrupted => continue,
                 Err(e) => return Err(e).context(|| format!("read {subject}")),
             };
+
             size += n as u64;
             if size > MAX_BLOB_SIZE {
                 return Err(ImageError::LimitExceeded {
@@ -117,10 +126,12 @@ impl Blobs {
                     limit: MAX_BLOB_SIZE,
                 });
             }
+
             space_check.before_write(n as u64)?;
             hasher.update(&chunk[..n]);
             file.write_all(&chunk[..n]).context(|| format!("store {subject}"))?;
         }
+
         Ok(StagedBlob { digest: hasher.finish(), size, path: file.into_temp_path() })
     }
 
@@ -201,6 +212,7 @@ pub(super) fn files_older_than(dir: &Path, cutoff: std::time::SystemTime) -> Res
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         other => other.context(context)?,
     };
+
     let mut old = Vec::new();
     for entry in entries {
         let entry = entry.context(context)?;
@@ -216,8 +228,11 @@ pub(super) fn verify_digest(subject: &str, expected: &str, actual: &str) -> Resu
     if expected == actual {
         return Ok(());
     }
-    let (expected, actual) = (expected.to_owned(), actual.to_owned());
-    Err(ImageError::DigestMismatch { subject: subject.to_owned(), expected, actual })
+    Err(ImageError::DigestMismatch {
+        subject: subject.to_owned(),
+        expected: expected.to_owned(),
+        actual: actual.to_owned(),
+    })
 }
 
 /// Syncs a directory's entries to disk.

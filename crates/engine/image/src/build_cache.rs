@@ -44,7 +44,10 @@ pub struct CachedStep {
 impl CachedStep {
     /// Returns the size in bytes of the layer created by this step.
     pub fn size(&self) -> u64 {
-        self.layers.last().filter(|_| self.has_layer).map_or(0, |layer| layer.size)
+        match self.layers.last() {
+            Some(layer) if self.has_layer => layer.size,
+            _ => 0,
+        }
     }
 }
 
@@ -69,6 +72,7 @@ impl BuildCache {
                 })
             }
         };
+
         let entries = steps.into_iter().map(|step| (step.key.clone(), step)).collect();
         Ok(Self { path, entries: Mutex::new(entries) })
     }
@@ -81,8 +85,10 @@ impl BuildCache {
     fn save(&self) -> Result<()> {
         let bytes = serde_json::to_vec(&self.entries.lock().values().collect::<Vec<_>>())
             .map_err(|e| ImageError::Invalid(format!("failed to serialize build cache: {e}")))?;
-        let context = || format!("write {}", self.path.display());
-        swarm_disk::write_atomic(&self.path, 0o600, &bytes).context(context).map(drop)
+
+        swarm_disk::write_atomic(&self.path, 0o600, &bytes)
+            .context(|| format!("write {}", self.path.display()))?;
+        Ok(())
     }
 }
 
@@ -97,8 +103,10 @@ impl ImageStore {
                 entries.remove(&key);
                 return Ok(None);
             }
+
             // Usage statistics are persisted with the next cache update.
-            (step.used_at, step.uses) = (now, step.uses + 1);
+            step.used_at = now;
+            step.uses += 1;
             Ok(Some(step.clone()))
         })
         .await
@@ -117,6 +125,7 @@ impl ImageStore {
                     removed.extend(entries.remove(&key));
                 }
             }
+
             inner.build_cache.save()?;
             inner.remove_layers(&removed).map(drop)
         })
@@ -128,10 +137,14 @@ impl ImageStore {
         self.with_catalog_lock(move |inner| {
             let mut has_changed = false;
             for key in &keys {
-                if let Some(step) = inner.build_cache.entries.lock().get_mut(key) {
-                    has_changed |= !std::mem::replace(&mut step.is_bound_to_images, true);
+                if let Some(step) = inner.build_cache.entries.lock().get_mut(key)
+                    && !step.is_bound_to_images
+                {
+                    step.is_bound_to_images = true;
+                    has_changed = true;
                 }
             }
+
             if has_changed { inner.build_cache.save() } else { Ok(()) }
         })
         .await
@@ -168,6 +181,7 @@ impl ImageStore {
             if removed.is_empty() {
                 return Ok((Vec::new(), 0));
             }
+
             inner.build_cache.save()?;
             let freed = inner.remove_layers(&removed)?;
             Ok((removed.into_iter().map(|step| step.key).collect(), freed))
@@ -182,8 +196,10 @@ impl Inner {
         if steps.is_empty() {
             return Ok(0);
         }
+
         let (referenced_blobs, referenced_chain_ids) =
             self.referenced_content(&self.catalog.records());
+
         let mut freed = 0;
         for layer in steps.iter().flat_map(|step| &step.layers) {
             if !referenced_chain_ids.contains(&layer.chain_id) {

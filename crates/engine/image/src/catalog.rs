@@ -54,9 +54,37 @@ impl ImageRecord {
         self.digests.iter().filter_map(|name| name.split_once('@')).map(|(_, digest)| digest)
     }
 
+    /// Returns whether the image has a `name@digest` reference in the repository of `tag`.
+    pub(super) fn has_repo_digest(&self, tag: &str) -> bool {
+        self.digests.iter().any(|name| strip_tag(name) == strip_tag(tag))
+    }
+
     /// Returns whether `digest` identifies the image's manifest or an index used to pull the image.
     pub(super) fn has_digest(&self, digest: &str) -> bool {
         self.digest == digest || self.pinned_digests().any(|pinned| pinned == digest)
+    }
+
+    /// Returns whether the hex digits of the ID or the manifest digest start with `prefix`.
+    fn has_prefix(&self, prefix: &str) -> bool {
+        digest::has_hex_prefix(&self.id, prefix) || digest::has_hex_prefix(&self.digest, prefix)
+    }
+
+    /// Returns whether the image is untagged and was fetched for a restricted task. See
+    /// [`MIN_UNTRUSTED_PREFIX_LEN`].
+    fn is_untrusted(&self) -> bool {
+        self.tags.is_empty() && !self.stacks.is_empty()
+    }
+
+    /// Takes over the names and the provenance of `existing`, an earlier record of the same image.
+    fn merge(&mut self, existing: &mut Self) {
+        let is_first_pull = existing.pulled_from.is_empty() && !self.pulled_from.is_empty();
+        self.predates_pull = existing.predates_pull || is_first_pull;
+
+        self.tags.append(&mut existing.tags);
+        self.digests.append(&mut existing.digests);
+        self.former_repositories.append(&mut existing.former_repositories);
+        self.stacks.append(&mut existing.stacks);
+        self.pulled_from.append(&mut existing.pulled_from);
     }
 }
 
@@ -72,14 +100,18 @@ pub(super) struct Records {
 impl Records {
     /// Finds an image by name, `name@digest`, digest, ID or ID prefix.
     pub(super) fn find(&self, name: &str) -> Result<&ImageRecord> {
-        let not_found = || ImageError::NotFound(name.to_owned());
         if name.starts_with("sha256:") {
             let exact = self.images.iter().find(|image| image.id == name || image.has_digest(name));
-            return exact.map_or_else(|| self.find_by_id_prefix(name), Ok);
+            return match exact {
+                Some(image) => Ok(image),
+                None => self.find_by_id_prefix(name),
+            };
         }
+
         match ImageRef::parse(name) {
             Ok(ImageRef { digest: Some(digest), .. }) => {
-                self.images.iter().find(|image| image.has_digest(&digest)).ok_or_else(not_found)
+                let image = self.images.iter().find(|image| image.has_digest(&digest));
+                image.ok_or_else(|| ImageError::NotFound(name.to_owned()))
             }
             Ok(reference) => match self.find_by_tag(&reference.tagged_name()) {
                 Some(image) => Ok(image),
@@ -95,18 +127,20 @@ impl Records {
         self.images.iter().find(|image| image.tags.contains(familiar))
     }
 
+    /// Finds the only image whose ID or manifest digest starts with `name`.
     fn find_by_id_prefix(&self, name: &str) -> Result<&ImageRecord> {
         let prefix = name.strip_prefix("sha256:").unwrap_or(name);
-        let has_prefix =
-            |digest: &str| digest::hex_part(digest).is_ok_and(|hex| hex.starts_with(prefix));
-        let is_short = name.len() < MIN_UNTRUSTED_PREFIX_LEN && prefix == name;
-        let is_match = |image: &&ImageRecord| {
-            let is_untrusted = image.tags.is_empty() && !image.stacks.is_empty();
-            !(is_short && is_untrusted) && (has_prefix(&image.id) || has_prefix(&image.digest))
-        };
-        let is_valid = !prefix.is_empty() && digest::is_hex(prefix);
-        let mut candidates = self.images.iter().filter(is_match).filter(|_| is_valid);
+        if prefix.is_empty() || !digest::is_hex(prefix) {
+            return Err(ImageError::NotFound(name.to_owned()));
+        }
+
+        let allows_untrusted =
+            name.starts_with("sha256:") || name.len() >= MIN_UNTRUSTED_PREFIX_LEN;
+        let mut candidates = self.images.iter().filter(|image| {
+            image.has_prefix(prefix) && (allows_untrusted || !image.is_untrusted())
+        });
         let first = candidates.next().ok_or_else(|| ImageError::NotFound(name.to_owned()))?;
+
         // Several manifests can share a config, for example with compressed and uncompressed layers.
         match candidates.find(|other| other.id != first.id) {
             None => Ok(first),
@@ -122,28 +156,26 @@ impl Records {
     /// merged record.
     pub(super) fn add(&mut self, mut record: ImageRecord) -> &ImageRecord {
         for image in &mut self.images {
-            let moved =
-                image.tags.intersection(&record.tags).filter(|_| image.digest != record.digest);
-            let moved: Vec<String> = moved.map(|tag| strip_tag(tag).to_owned()).collect();
-            image.former_repositories.extend(moved);
-            image.tags.retain(|tag| !record.tags.contains(tag));
+            for tag in &record.tags {
+                let had_tag = image.tags.remove(tag);
+                if had_tag && image.digest != record.digest {
+                    image.former_repositories.insert(strip_tag(tag).to_owned());
+                }
+            }
         }
         self.lists.retain(|tag, _| !record.tags.contains(tag));
-        let index = self.images.iter().position(|image| image.digest == record.digest);
-        let index = index.unwrap_or(self.images.len());
-        if let Some(existing) = self.images.get_mut(index) {
-            record.tags.append(&mut existing.tags);
-            record.digests.append(&mut existing.digests);
-            record.former_repositories.append(&mut existing.former_repositories);
-            record.stacks.append(&mut existing.stacks);
-            let is_first_pull = existing.pulled_from.is_empty() && !record.pulled_from.is_empty();
-            record.predates_pull = existing.predates_pull || is_first_pull;
-            record.pulled_from.append(&mut existing.pulled_from);
-            *existing = record;
-        } else {
-            self.images.push(record);
+
+        match self.images.iter().position(|image| image.digest == record.digest) {
+            Some(index) => {
+                record.merge(&mut self.images[index]);
+                self.images[index] = record;
+                &self.images[index]
+            }
+            None => {
+                self.images.push(record);
+                &self.images[self.images.len() - 1]
+            }
         }
-        &self.images[index]
     }
 }
 
@@ -180,10 +212,11 @@ impl Catalog {
 
     /// Persists `records`, then replaces the current snapshot. Callers must serialize updates.
     pub(super) fn publish(&self, records: Records) -> Result<()> {
-        let context = || format!("write {}", self.path.display());
         let bytes = serde_json::to_vec_pretty(&records)
             .map_err(|e| ImageError::Invalid(format!("failed to serialize image catalog: {e}")))?;
-        swarm_disk::write_atomic(&self.path, 0o600, &bytes).context(context)?;
+        swarm_disk::write_atomic(&self.path, 0o600, &bytes)
+            .context(|| format!("write {}", self.path.display()))?;
+
         *self.current.write() = Arc::new(records);
         Ok(())
     }

@@ -78,6 +78,7 @@ pub(super) fn decompress<'a>(
 ) -> io::Result<(Box<dyn Read + 'a>, Compression)> {
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, reader);
     let compression = Compression::detect(reader.fill_buf()?)?;
+
     let decoded: Box<dyn Read + 'a> = match compression {
         Compression::None => Box::new(reader),
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),

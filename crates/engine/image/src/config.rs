@@ -6,6 +6,9 @@ mod limits;
 mod merge;
 mod ports;
 
+pub use self::merge::TooManyVariables;
+pub use self::ports::InvalidPort;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -116,17 +119,20 @@ impl ConfigFile {
     /// Parses and validates a config. Old images may omit the platform, which then defaults to the host's.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
         let mut config: Self = parse_json(bytes, "image configuration")?;
+
         if config.os.is_empty() {
             config.os = "linux".to_owned();
         }
         if config.architecture.is_empty() {
             config.architecture = host_architecture().0.to_owned();
         }
+
         for diff_id in &config.rootfs.diff_ids {
             digest::hex_part(diff_id)?;
         }
         limits::check_config(&config.config)?;
         limits::check_platform(&config)?;
+
         Ok(config)
     }
 }

@@ -43,10 +43,13 @@ impl ImageStore {
         write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Image> {
         let names = new_image.names()?;
-        let (inner, parent) = (self.inner.clone(), parent.clone());
+
+        let inner = self.inner.clone();
+        let parent = parent.clone();
         let digest =
             spawn_blocking(move || inner.derive(&parent, new_image, created_by, write_layer))
                 .await??;
+
         self.with_catalog_lock(move |inner| inner.register_image(&digest, &names)).await
     }
 }
@@ -62,6 +65,8 @@ impl Inner {
     ) -> Result<String> {
         let mut layers = self.read_manifest(&parent.digest)?.layers;
         let mut config = ConfigFile::parse(&self.blobs.read_json(&parent.id)?)?;
+
+        // Nothing cancels this operation, so the guard lives until the function returns.
         let guard = Arc::new(());
         let staged = self.stage_layer(write_layer, Arc::downgrade(&guard))?;
         let empty_layer = staged.is_none();
@@ -70,13 +75,16 @@ impl Inner {
             config.rootfs.diff_ids.push(digest.clone());
             layers.push(Descriptor::new(LAYER_TAR, digest, size));
         }
+
         config.history.push(History {
             created: new_image.created.clone(),
             created_by,
             comment: new_image.origin.comment.clone(),
             empty_layer,
         });
-        (config.created, config.config) = (new_image.created, new_image.config);
+        config.created = new_image.created;
+        config.config = new_image.config;
+
         Ok(self.store_documents(&config, &new_image.origin, layers)?.0)
     }
 
@@ -89,13 +97,16 @@ impl Inner {
     ) -> Result<Option<StagedBlob>> {
         let context = || "read the contents of the new layer".to_owned();
         let (reader, writer) = io::pipe().context(context)?;
+
         thread::scope(|scope| {
             let writer_thread = scope.spawn(|| write_layer(writer));
             // On failure the pipe is closed, which also stops the writer thread.
             let staged =
                 self.blobs.stage(CancellableReader { reader, cancel_guard }, "the new layer")?;
             writer_thread.join().map_err(|_| ImageError::Interrupted)?.context(context)?;
-            Ok(Some(staged).filter(|staged| staged.size > EMPTY_ARCHIVE_SIZE))
+
+            let is_empty = staged.size <= EMPTY_ARCHIVE_SIZE;
+            Ok(if is_empty { None } else { Some(staged) })
         })
     }
 }

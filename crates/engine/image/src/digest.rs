@@ -16,6 +16,11 @@ pub(super) fn hex_part(text: &str) -> Result<&str> {
         .ok_or_else(|| ImageError::InvalidDigest(text.to_owned()))
 }
 
+/// Returns whether `digest` is valid and its hex part starts with `prefix`.
+pub(super) fn has_hex_prefix(digest: &str, prefix: &str) -> bool {
+    hex_part(digest).is_ok_and(|hex| hex.starts_with(prefix))
+}
+
 /// Returns whether `text` contains only lowercase hex digits.
 pub(super) fn is_hex(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
@@ -69,6 +74,7 @@ impl<R: Read> Read for HashingReader<R> {
         let n = self.inner.read(buf)?;
         self.hasher.update(&buf[..n]);
         self.bytes_read += n as u64;
+
         if self.bytes_read > self.limit {
             let message = format!("content exceeds {} bytes", self.limit);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));

@@ -2,7 +2,7 @@
 //! Does not fetch layers or modify the store.
 
 use bytes::{Bytes, BytesMut};
-use swarm_reference::{ImageRef, strip_tag};
+use swarm_reference::ImageRef;
 
 use super::catalog::Records;
 use super::config::ConfigFile;
@@ -39,12 +39,15 @@ impl ImageStore {
             Err(ImageError::NotFound(_)) => None,
             result => Some(result?),
         };
-        match local {
-            Some(local) if !self.inner.catalog.records().may_be_outdated(name) => Ok(local),
-            local => {
-                let remote = self.registry_distribution(name, auth, restriction).await;
-                remote.or_else(|error| local.ok_or(error))
-            }
+        if let Some(local) = &local
+            && !self.inner.catalog.records().may_be_outdated(name)
+        {
+            return Ok(local.clone());
+        }
+
+        match self.registry_distribution(name, auth, restriction).await {
+            Ok(remote) => Ok(remote),
+            Err(error) => local.ok_or(error),
         }
     }
 
@@ -78,13 +81,14 @@ impl ImageStore {
     ) -> Result<Distribution> {
         let image = self.get_allowed(name, restriction).await?;
         let bytes = self.read_document(name).await?;
-        let (document, digest) = (Document::parse(&bytes)?, digest::from_bytes(&bytes));
-        let distribution = Distribution::new(&document, digest, bytes.len());
-        let platforms = match document {
-            Document::Manifest(_) => vec![image.platform],
-            Document::Index(_) => distribution.platforms.clone(),
-        };
-        Ok(Distribution { platforms, ..distribution })
+        let document = Document::parse(&bytes)?;
+
+        let mut distribution =
+            Distribution::new(&document, digest::from_bytes(&bytes), bytes.len());
+        if let Document::Manifest(_) = document {
+            distribution.platforms = vec![image.platform];
+        }
+        Ok(distribution)
     }
 
     /// Resolves a name against its registry only.
@@ -97,6 +101,8 @@ impl ImageStore {
         let (registry, bytes, digest) = self.fetch_document(name, auth, restriction).await?;
         let document = Document::parse(&bytes)?;
         let mut distribution = Distribution::new(&document, digest, bytes.len());
+
+        // Unlike an index, a manifest does not name its platform.
         if let Document::Manifest(manifest) = &document {
             manifest.check_config_type()?;
             let config = ConfigFile::parse(&fetch_small_blob(&registry, &manifest.config).await?)?;
@@ -139,11 +145,13 @@ impl ImageStore {
         let reference = ImageRef::parse(name)?;
         let access = &self.registries().with_restriction(restriction);
         let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, None).await?;
+
         for mirror in mirrors {
             if let Ok((bytes, digest)) = mirror.fetch_manifest(reference.digest.as_deref()).await {
                 return Ok((mirror, bytes, digest));
             }
         }
+
         let (bytes, digest) = upstream.fetch_manifest(reference.digest.as_deref()).await?;
         Ok((upstream, bytes, digest))
     }
@@ -155,9 +163,11 @@ impl Records {
         let Ok(reference @ ImageRef { digest: None, .. }) = ImageRef::parse(name) else {
             return false;
         };
+
         let tag = reference.tagged_name();
         let Some(record) = self.find_by_tag(&tag) else { return false };
-        let was_pulled = record.digests.iter().any(|name| strip_tag(name) == strip_tag(&tag));
+
+        let was_pulled = record.has_repo_digest(&tag);
         reference.has_registry_host() || (was_pulled && !self.lists.contains_key(&tag))
     }
 }
@@ -172,6 +182,7 @@ impl Distribution {
                 (&index.media_type, OCI_INDEX, platforms.collect())
             }
         };
+
         let media_type = media_type.as_deref().unwrap_or(default_type).to_owned();
         Self { media_type, digest, size: size as u64, platforms }
     }
@@ -188,21 +199,20 @@ pub(super) async fn fetch_limited_blob(
     blob: &Descriptor,
     limit: u64,
 ) -> Result<Bytes> {
-    let subject = || format!("blob {}", blob.digest);
+    let subject = format!("blob {}", blob.digest);
     let mut stream = registry.open_blob(blob, 0).await?;
+
     let mut bytes = BytesMut::new();
-    let registry_error = |reason| {
-        let reference = registry.reference();
-        let (name, reference) = (reference.registry.clone(), reference.familiar());
-        ImageError::Registry { registry: name, reference, reason }
-    };
-    while let Some(chunk) = stream.next().await.map_err(registry_error)? {
+    while let Some(chunk) =
+        stream.next().await.map_err(|error| registry.error(error.to_string()))?
+    {
         if (bytes.len() + chunk.len()) as u64 > limit {
-            return Err(ImageError::LimitExceeded { subject: subject(), limit });
+            return Err(ImageError::LimitExceeded { subject, limit });
         }
         bytes.extend_from_slice(&chunk);
     }
-    super::blobs::verify_digest(&subject(), &blob.digest, &digest::from_bytes(&bytes))?;
+
+    super::blobs::verify_digest(&subject, &blob.digest, &digest::from_bytes(&bytes))?;
     Ok(bytes.freeze())
 }
 

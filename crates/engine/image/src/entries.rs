@@ -58,17 +58,23 @@ impl<R: Read> LimitedReader<R> {
             let message = format!("entry headers exceed {MAX_HEADER_BYTES} bytes");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
+
         let max_len = buf.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         let mut count = self.inner.read(&mut buf[..max_len])?;
-        if count == 0 && max_len > 0 {
+
+        let is_at_end = count == 0 && max_len > 0;
+        if is_at_end {
             self.state.has_ended.set(self.position >= BLOCK_SIZE);
-            // The limit exceeds `MAX_HEADER_BYTES` only while file data is being read.
+
+            // The limit exceeds `MAX_HEADER_BYTES` only while file data is being read. Padding
+            // that data would turn a truncated file into one that ends with zeros.
             self.is_truncated |= remaining > MAX_HEADER_BYTES;
             if !self.is_truncated {
                 count = max_len.min(self.position.next_multiple_of(BLOCK_SIZE) - self.position);
                 buf[..count].fill(0);
             }
         }
+
         self.position += count;
         self.state.remaining_bytes.set(remaining - count as u64);
         Ok(count)
@@ -120,18 +126,21 @@ pub(super) fn for_each<R: Read>(
         LimitedReader { inner: reader, state: Rc::clone(&state), position: 0, is_truncated: false };
     let mut archive = tar::Archive::new(limited);
     let mut entries = archive.entries().map_err(malformed)?;
+
     let mut total_size = 0_u64;
     loop {
         remaining.set(MAX_HEADER_BYTES);
         let Some(entry) = entries.next() else { return Ok(()) };
         let mut entry = entry.map_err(malformed)?;
         remaining.set(u64::MAX);
+
         // Limit the total size, because a small archive can contain huge sparse files.
         total_size = total_size.saturating_add(entry.size());
         if total_size > MAX_UNPACKED_SIZE {
             let subject = format!("total file size of the {subject}");
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
+
         visit(&mut entry)?;
         // Drain the entry so that its data is not charged to the next entry's header limit.
         io::copy(&mut entry, &mut io::sink()).map_err(malformed)?;

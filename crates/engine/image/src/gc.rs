@@ -2,8 +2,6 @@
 
 use std::time::SystemTime;
 
-use swarm_reference::strip_tag;
-
 use super::ImageStore;
 use super::catalog::{ImageRecord, Records};
 use super::error::Result;
@@ -46,9 +44,7 @@ impl Records {
     /// because they receive a digest reference even if they were only created locally.
     fn is_collectable(&self, record: &ImageRecord) -> bool {
         let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
-        let has_repo_digest =
-            |tag: &String| record.digests.iter().any(|name| strip_tag(name) == strip_tag(tag));
-        !is_manifest_list && record.tags.iter().all(has_repo_digest)
+        !is_manifest_list && record.tags.iter().all(|tag| record.has_repo_digest(tag))
     }
 }
 

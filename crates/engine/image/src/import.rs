@@ -28,13 +28,17 @@ impl ImageStore {
         new_image: NewImage,
     ) -> Result<Image> {
         let names = new_image.names()?;
-        let (inner, names_copy) = (self.inner.clone(), names.clone());
-        let imported = spawn_blocking(move || {
+
+        let inner = self.inner.clone();
+        let names_copy = names.clone();
+        let image = spawn_blocking(move || {
             let digest = inner.import(rootfs_tar, new_image)?;
             inner.verify_complete(&digest, &names_copy)
-        });
+        })
+        .await??;
+
         // Unpack immediately to verify that the input is an archive.
-        self.unpack_and_tag(&imported.await??, names).await
+        self.unpack_and_tag(&image, names).await
     }
 
     /// Like [`Self::import`], but reads from an asynchronous stream.
@@ -65,20 +69,25 @@ impl Inner {
     fn import(&self, rootfs_tar: impl Read, new_image: NewImage) -> Result<String> {
         let context = || "read the imported archive".to_owned();
         let archive = compression::to_layer_format(rootfs_tar).context(context)?;
-        let (layer, size) =
-            self.blobs.commit(self.blobs.stage(archive, "the imported archive")?)?;
-        let (decoded, compression_format) =
-            compression::decompress(self.blobs.open_blob(&layer)?.0).context(context)?;
+        let staged = self.blobs.stage(archive, "the imported archive")?;
+        let (layer, size) = self.blobs.commit(staged)?;
+
+        let (file, _) = self.blobs.open_blob(&layer)?;
+        let (decoded, compression_format) = compression::decompress(file).context(context)?;
         let diff_id = match compression_format {
             Compression::None => layer.clone(),
             _ => HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?.0,
         };
-        let platform = new_image.platform.unwrap_or_else(Platform::host);
+
         let step = History {
             created: new_image.created.clone(),
             comment: new_image.origin.comment.clone(),
             ..History::default()
         };
+        // Omit an empty history entry, which would only change the digest.
+        let history = if step == History::default() { Vec::new() } else { vec![step] };
+
+        let platform = new_image.platform.unwrap_or_else(Platform::host);
         let config = ConfigFile {
             architecture: platform.architecture,
             os: platform.os,
@@ -86,8 +95,7 @@ impl Inner {
             created: new_image.created,
             config: new_image.config,
             rootfs: RootFs { kind: "layers".to_owned(), diff_ids: vec![diff_id] },
-            // Omit an empty history entry, which would only change the digest.
-            history: Some(step).filter(|step| *step != History::default()).into_iter().collect(),
+            history,
         };
         let layers = vec![Descriptor::new(compression_format.layer_media_type(), layer, size)];
         Ok(self.store_documents(&config, &new_image.origin, layers)?.0)

@@ -38,22 +38,30 @@ impl ImageStore {
             let reason = "manifest list name must not contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: name.to_owned(), reason });
         }
+
         self.with_catalog_lock(move |inner| inner.create_index(&reference, images, amend)).await
     }
 
     /// Returns the local image with this name for `platform`.
     pub async fn get_for_platform(&self, name: &str, platform: &Platform) -> Result<Image> {
-        let (name, platform) = (name.to_owned(), platform.clone());
+        let name = name.to_owned();
+        let platform = platform.clone();
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
             let image = inner.load_image(records.find(&name)?)?;
             if image.platform.is_compatible_with(&platform) {
                 return Ok(image);
             }
-            let index =
-                records.index_digest(&name).map(|index| inner.read_index(index)).transpose()?;
-            let entry = index.as_ref().and_then(|index| index.select(&name, &platform).ok());
-            let entry = entry.ok_or_else(|| ImageError::NotFound(name.clone()))?;
+
+            // The name refers to the image for the host. Its index may list the requested platform.
+            let Some(index_digest) = records.index_digest(&name) else {
+                return Err(ImageError::NotFound(name));
+            };
+            let index = inner.read_index(index_digest)?;
+            let Ok(entry) = index.select(&name, &platform) else {
+                return Err(ImageError::NotFound(name));
+            };
+
             let manifest = inner.read_manifest(&entry.digest)?;
             let config = ConfigFile::parse(&inner.blobs.read_json(&manifest.config.digest)?)?;
             Image::build(&entry.digest, &manifest, config)
@@ -64,7 +72,8 @@ impl ImageStore {
     /// Returns the index for `name`, or the image manifest if the name does not refer to an index.
     pub async fn read_document(&self, name: &str) -> Result<Vec<u8>> {
         let name = name.to_owned();
-        Ok(self.with_inner(move |inner| inner.document(&name)).await?.1)
+        let (_, document) = self.with_inner(move |inner| inner.document(&name)).await?;
+        Ok(document)
     }
 }
 
@@ -84,7 +93,8 @@ impl Inner {
     pub(super) fn document(&self, name: &str) -> Result<(String, Vec<u8>)> {
         let records = self.catalog.records();
         let digest = &records.find(name)?.digest;
-        Ok((digest.clone(), self.blobs.read_json(records.index_digest(name).unwrap_or(digest))?))
+        let document = self.blobs.read_json(records.index_digest(name).unwrap_or(digest))?;
+        Ok((digest.clone(), document))
     }
 
     /// Creates or amends a manifest list. The caller must hold `catalog_lock`.
@@ -94,10 +104,12 @@ impl Inner {
         images: Vec<IndexEntrySpec>,
         amend: bool,
     ) -> Result<String> {
-        let (records, name) = (self.catalog.records(), reference.tagged_name());
-        let mut entries = match records.index_digest(&name).filter(|_| amend) {
-            Some(index) => self.read_index(index)?.manifests,
-            None => Vec::new(),
+        let records = self.catalog.records();
+        let name = reference.tagged_name();
+
+        let mut entries = match records.index_digest(&name) {
+            Some(index) if amend => self.read_index(index)?.manifests,
+            _ => Vec::new(),
         };
         for spec in images {
             let entry = self.resolve_entry(&records, &name, &entries, spec)?;
@@ -106,6 +118,7 @@ impl Inner {
                 None => entries.push(entry),
             }
         }
+
         if entries.is_empty() || entries.len() > MAX_INDEX_ENTRIES {
             let message = format!(
                 "manifest list {name} would contain {} images: expected 1 to {MAX_INDEX_ENTRIES}",
@@ -113,10 +126,13 @@ impl Inner {
             );
             return Err(ImageError::Invalid(message));
         }
+
         let (digest, index) = self.store_index(entries)?;
+        // The name must refer to some image, even if the list has none for the host platform.
         let host_entry = index
             .select(&name, &Platform::host())
             .or_else(|error| index.manifests.first().ok_or(error))?;
+
         let names = Names {
             index_digest: Some(digest.clone()),
             ..Names::from_reference(reference, &digest)
@@ -144,27 +160,38 @@ impl Inner {
             }
         };
         let existing = entries.iter().find(|entry| entry.digest == digest);
-        if [&os, &architecture, &variant].iter().all(|value| value.is_empty()) {
-            return existing
-                .map_or_else(|| self.build_index_entry(&digest), |existing| Ok(existing.clone()));
+
+        let overrides_platform = !os.is_empty() || !architecture.is_empty() || !variant.is_empty();
+        if !overrides_platform {
+            return match existing {
+                Some(existing) => Ok(existing.clone()),
+                None => self.build_index_entry(&digest),
+            };
         }
-        let not_in_list = || ImageError::Invalid(format!("{image} is not in manifest list {name}"));
-        let mut entry = existing.ok_or_else(not_in_list)?.clone();
-        let previous = entry.platform.unwrap_or_else(Platform::host);
-        let or_previous = |value: String, previous| if value.is_empty() { previous } else { value };
-        entry.platform = Some(Platform {
-            os: or_previous(os, previous.os),
-            architecture: or_previous(architecture, previous.architecture),
-            variant: Some(or_previous(variant, previous.variant.unwrap_or_default()))
-                .filter(|variant| !variant.is_empty()),
-        });
-        Ok(entry)
+
+        let Some(existing) = existing else {
+            return Err(ImageError::Invalid(format!("{image} is not in manifest list {name}")));
+        };
+        let mut platform = existing.platform.clone().unwrap_or_else(Platform::host);
+        if !os.is_empty() {
+            platform.os = os;
+        }
+        if !architecture.is_empty() {
+            platform.architecture = architecture;
+        }
+        if variant.is_empty() {
+            platform.variant.take_if(|previous| previous.is_empty());
+        } else {
+            platform.variant = Some(variant);
+        }
+        Ok(Descriptor { platform: Some(platform), ..existing.clone() })
     }
 
     /// Stores an index and returns it with its digest.
     pub(super) fn store_index(&self, manifests: Vec<Descriptor>) -> Result<(String, Index)> {
         let media_type = Some(OCI_INDEX.to_owned());
         let index = Index { schema_version: 2, media_type, manifests };
+
         let bytes = serde_json::to_vec(&index)
             .map_err(|error| ImageError::Invalid(format!("failed to serialize index: {error}")))?;
         Ok((self.blobs.put_bytes(&bytes)?.0, index))
@@ -174,6 +201,7 @@ impl Inner {
     pub(super) fn build_index_entry(&self, digest: &str) -> Result<Descriptor> {
         let manifest = self.read_manifest(digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
+
         let (_, size) = self.blobs.open_blob(digest)?;
         let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
         let ConfigFile { os, architecture, variant, .. } = config;
@@ -231,9 +259,12 @@ impl Inner {
         if candidates.is_empty() {
             return Ok(());
         }
+
         let (needed, _) = self.referenced_content(&self.catalog.records());
-        let unneeded = candidates.iter().filter(|digest| !needed.contains(*digest));
-        unneeded.into_iter().try_for_each(|digest| self.blobs.remove(digest))
+        for digest in candidates.iter().filter(|digest| !needed.contains(*digest)) {
+            self.blobs.remove(digest)?;
+        }
+        Ok(())
     }
 }
 

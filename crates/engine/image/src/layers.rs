@@ -36,17 +36,19 @@ pub(super) struct KeyedLocks(Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>
 impl KeyedLocks {
     /// Acquires the lock for `key`.
     pub(super) async fn lock(&self, key: &str) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.0.lock();
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let existing = locks.get(key).and_then(Weak::upgrade);
-            existing.unwrap_or_else(|| {
-                let lock = Arc::default();
-                locks.insert(key.to_owned(), Arc::downgrade(&lock));
-                lock
-            })
-        };
-        lock.lock_owned().await
+        self.get_or_create(key).lock_owned().await
+    }
+
+    fn get_or_create(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.0.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = locks.get(key).and_then(Weak::upgrade) {
+            return lock;
+        }
+
+        let lock = Arc::default();
+        locks.insert(key.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 }
 
@@ -77,8 +79,9 @@ impl Layers {
         let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
         for chain_id in self.chain_ids()? {
             let dir = self.dir.join(digest::hex_part(&chain_id)?);
-            if fs::read_to_string(dir.join(UNSYNCED_FILE))
-                .is_ok_and(|layer_boot| layer_boot != boot_id)
+            // A marker from the current boot is harmless: the files are still in the page cache.
+            if let Ok(layer_boot_id) = fs::read_to_string(dir.join(UNSYNCED_FILE))
+                && layer_boot_id != boot_id
             {
                 tracing::info!("removing layer {chain_id}: not synced before the last shutdown");
                 self.remove(&chain_id)?;
@@ -117,22 +120,21 @@ impl Layers {
         if path.is_dir() {
             return Ok(path);
         }
+
         let context = || format!("unpack layer {}", layer.digest);
         let temp = tempfile::TempDir::new_in(&self.staging_dir).context(context)?;
         let diff = temp.path().join(DIFF_DIR);
         fs::create_dir(&diff)
             .and_then(|()| fs::set_permissions(&diff, fs::Permissions::from_mode(0o755)))
             .context(context)?;
-        let remaining_quota = || -> Result<u64> {
-            let sizes = image_layers.iter().map(|layer| self.size(&layer.chain_id));
-            Ok(MAX_UNPACKED_SIZE.saturating_sub(sizes.sum::<Result<_>>()?))
-        };
-        let size = unpack_verified(blobs, layer, &diff, remaining_quota()?)?;
+
+        let size = unpack_verified(blobs, layer, &diff, self.remaining_quota(image_layers)?)?;
         // Check again because other layers may have been unpacked concurrently.
-        if size > remaining_quota()? {
+        if size > self.remaining_quota(image_layers)? {
             let subject = "unpacked image size".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_UNPACKED_SIZE });
         }
+
         fs::write(temp.path().join(SIZE_FILE), size.to_string())
             .and_then(|()| fs::copy(BOOT_ID_PATH, temp.path().join(UNSYNCED_FILE)))
             .context(context)?;
@@ -140,13 +142,24 @@ impl Layers {
         fs::rename(temp.path(), layer_dir).context(context)?;
         // Disarm the guard now that the directory has been renamed.
         let _moved = temp.keep();
+
         sync_dir(&self.dir)?;
         sync_in_background(layer_dir.to_owned());
         Ok(path)
     }
 
+    /// Returns how many more bytes the image with these layers may unpack.
+    fn remaining_quota(&self, image_layers: &[Layer]) -> Result<u64> {
+        let mut used = 0;
+        for layer in image_layers {
+            used += self.size(&layer.chain_id)?;
+        }
+        Ok(MAX_UNPACKED_SIZE.saturating_sub(used))
+    }
+
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
         let path = self.dir.join(digest::hex_part(chain_id)?);
+
         // Rename first so that a crash cannot leave a partially deleted layer that appears complete.
         let trash = tempfile::TempDir::new_in(&self.staging_dir)
             .context(|| "create a temporary image directory".to_owned())?;
@@ -167,6 +180,7 @@ impl Layers {
                 chains.push(format!("sha256:{name}"));
             }
         }
+
         chains.retain(|chain| digest::hex_part(chain).is_ok());
         Ok(chains)
     }
@@ -174,16 +188,18 @@ impl Layers {
 
 /// Syncs the filesystem on a background thread, because `syncfs` is slow under heavy write load.
 fn sync_in_background(layer_dir: PathBuf) {
-    let sync = move || {
-        let synced = fs::File::open(&layer_dir)
-            .and_then(|dir| Ok(rustix::fs::syncfs(dir)?))
-            .and_then(|()| fs::remove_file(layer_dir.join(UNSYNCED_FILE)));
-        if let Err(error) = synced {
+    // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the next boot.
+    let _ = std::thread::Builder::new().name("sync-layer".to_owned()).spawn(move || {
+        if let Err(error) = sync_layer(&layer_dir) {
             tracing::warn!(%error, "failed to sync {}", layer_dir.display());
         }
-    };
-    // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the next boot.
-    let _ = std::thread::Builder::new().name("sync-layer".to_owned()).spawn(sync);
+    });
+}
+
+/// Syncs the filesystem of a layer and removes its [`UNSYNCED_FILE`].
+fn sync_layer(layer_dir: &Path) -> std::io::Result<()> {
+    rustix::fs::syncfs(fs::File::open(layer_dir)?)?;
+    fs::remove_file(layer_dir.join(UNSYNCED_FILE))
 }
 
 /// Unpacks a layer, verifies its diff ID against the image config, and returns the unpacked size. Fails if the size
@@ -195,10 +211,12 @@ fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Res
         }
         other => other,
     })?;
+
     let subject = format!("layer {}", layer.digest);
     let (decoded, _) = compression::decompress(file).context(|| format!("read {subject}"))?;
     let mut decoded = HashingReader::new(decoded, MAX_BLOB_SIZE);
     let size = unpack::unpack(&mut decoded, diff, quota)?;
+
     let (diff_id, _) = decoded.finish().context(|| format!("read {subject}"))?;
     blobs::verify_digest(&format!("uncompressed {subject}"), &layer.diff_id, &diff_id)?;
     Ok(size)

@@ -55,17 +55,18 @@ impl ImageStore {
         lease: &LayerLease,
         write: impl FnOnce(PipeWriter) -> io::Result<()> + Send + 'static,
     ) -> Result<Option<Layer>> {
-        let parent = parents.last().map(|layer| layer.chain_id.clone());
-        // The catalog lock is acquired below, so that the blob cannot be deleted between being committed and being leased.
-        let catalog_lock = self.inner.catalog_lock.clone();
+        // If this future is dropped, so is the guard, which stops the blocking task.
         let cancel_guard = Arc::new(());
         let weak_guard = Arc::downgrade(&cancel_guard);
         let staged = self.with_inner(move |inner| inner.stage_layer(write, weak_guard)).await?;
         drop(cancel_guard);
         let Some(staged) = staged else { return Ok(None) };
-        let _lock = catalog_lock.lock_owned().await;
+
+        // Without the lock, the blob could be deleted between being committed and being leased.
+        let _lock = self.inner.catalog_lock.clone().lock_owned().await;
         let (digest, size) = self.with_inner(move |inner| inner.blobs.commit(staged)).await?;
-        let chain_id = Layer::compute_chain_id(parent.as_deref(), &digest);
+        let parent = parents.last().map(|layer| layer.chain_id.as_str());
+        let chain_id = Layer::compute_chain_id(parent, &digest);
         let layer = Layer { diff_id: digest.clone(), digest, size, chain_id };
         lease.add(std::slice::from_ref(&layer));
         Ok(Some(layer))
@@ -108,6 +109,7 @@ impl Inner {
             },
             history,
         };
+
         let descriptors = layers.iter().map(|layer| self.layer_descriptor(layer));
         let descriptors = descriptors.collect::<Result<_>>()?;
         Ok(self.store_documents(&config, &new_image.origin, descriptors)?.0)

@@ -76,7 +76,7 @@ pub use self::artifact::{Artifact, RemoteManifest};
 pub use self::blobs::MAX_BLOB_SIZE;
 pub use self::build_cache::CachedStep;
 pub use self::compression::decompress_any;
-pub use self::config::{Empty, Healthcheck, History, ImageConfig};
+pub use self::config::{Empty, Healthcheck, History, ImageConfig, InvalidPort, TooManyVariables};
 pub use self::distribution::Distribution;
 pub use self::error::{ImageError, Result};
 pub use self::gc::GcCandidate;
@@ -89,8 +89,8 @@ pub use self::plugin::RemotePlugin;
 pub use self::pull::{PullOptions, PullProgress, PullStep};
 pub use self::push::{PushProgress, PushResult, PushStep};
 pub use self::registry::{
-    InsecureRegistry, Mirror, RegistryAccess, RegistryAuth, RegistryLookup, TrustedRegistries,
-    TrustedRegistry,
+    InsecureRegistry, InvalidInsecureRegistry, InvalidMirror, Mirror, RegistryAccess, RegistryAuth,
+    RegistryLookup, TrustedRegistries, TrustedRegistry,
 };
 pub use self::remove::{ImageUser, Removed};
 pub use self::repository::{
@@ -153,6 +153,7 @@ impl ImageStore {
                 rejections: AtomicU64::new(0),
                 root,
             };
+
             inner.recover_records()?;
             inner.remove_orphans(SystemTime::now() - ORPHAN_RETENTION)?;
             Ok(Self { inner: Arc::new(inner) })
@@ -183,16 +184,21 @@ impl ImageStore {
             let reason = "a tag cannot contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: new_tag.to_owned(), reason });
         }
+
         let name = name.to_owned();
         self.with_catalog_lock(move |inner| {
             let before = inner.catalog.records();
             let mut records = before.as_ref().clone();
-            let (index_digest, tag) =
-                (records.index_digest(&name).cloned(), reference.tagged_name());
+            let index_digest = records.index_digest(&name).cloned();
+            let tag = reference.tagged_name();
+
             // `Records::add` merges this into the existing record, so its other tags are preserved.
             let record = ImageRecord { tags: [tag.clone()].into(), ..records.find(&name)?.clone() };
             records.add(record);
-            records.lists.extend(index_digest.map(|list| (tag, list)));
+            if let Some(index_digest) = index_digest {
+                records.lists.insert(tag, index_digest);
+            }
+
             let orphaned = inner.orphaned_index_blobs(&before, &records);
             inner.catalog.publish(records)?;
             inner.remove_unreferenced(&orphaned)
@@ -211,6 +217,7 @@ impl ImageStore {
         if layers.is_empty() {
             return self.with_inner(|inner| Ok(vec![inner.layers.empty_dir()?])).await;
         }
+
         let unpack_jobs: Vec<_> =
             layers.iter().rev().map(|layer| self.unpack_layer(layer, layers)).collect();
         stream::iter(unpack_jobs).buffered(MAX_CONCURRENT_UNPACKS).try_collect().await
@@ -219,16 +226,19 @@ impl ImageStore {
     /// Returns the directory of `layer`, unpacking it if necessary.
     async fn unpack_layer(&self, layer: &Layer, image_layers: &[Layer]) -> Result<PathBuf> {
         let path = self.inner.layers.path(&layer.chain_id)?;
-        if !tokio::fs::try_exists(&path).await.unwrap_or(false) {
-            // The closure holds the lock so that it is not released if the caller is canceled.
-            let lock = self.inner.layers.locks.lock(&layer.chain_id).await;
-            let (layer, image_layers) = (layer.clone(), image_layers.to_owned());
-            self.with_inner(move |inner| {
-                let _lock = lock;
-                inner.layers.unpack(&inner.blobs, &image_layers, &layer)
-            })
-            .await?;
+        if tokio::fs::try_exists(&path).await.unwrap_or(false) {
+            return Ok(path);
         }
+
+        // The closure holds the lock so that it is not released if the caller is canceled.
+        let lock = self.inner.layers.locks.lock(&layer.chain_id).await;
+        let layer = layer.clone();
+        let image_layers = image_layers.to_owned();
+        self.with_inner(move |inner| {
+            let _lock = lock;
+            inner.layers.unpack(&inner.blobs, &image_layers, &layer)
+        })
+        .await?;
         Ok(path)
     }
 
@@ -274,10 +284,13 @@ impl ImageStore {
     ) -> Result<Image> {
         let reference = ImageRef::parse(name)?;
         let names = Names::from_reference(&reference, digest).with_restriction(restriction);
-        let (digest, requested) = (digest.to_owned(), names.clone());
+
+        let digest = digest.to_owned();
+        let requested = names.clone();
         let image = self
             .with_inner(move |inner| inner.verify_received(&reference, &digest, &requested))
             .await?;
+
         self.verify_layers(&image, restriction).await?;
         self.with_catalog_lock(move |inner| inner.register_image(&image.digest, &names)).await
     }
@@ -289,10 +302,14 @@ impl ImageStore {
         let lease = self.create_lease();
         lease.add(&image.layers);
         let unpacked = self.layer_dirs(image).await;
-        let (digest, id) = (image.digest.clone(), image.id.clone());
+
+        let digest = image.digest.clone();
+        let id = image.id.clone();
         self.with_catalog_lock(move |inner| {
             drop(lease);
             let Err(error) = unpacked else { return inner.register_image(&digest, &names) };
+
+            // Clean up, unless the catalog already had the image before this attempt.
             let records = inner.catalog.records();
             if !records.images.iter().any(|existing| existing.digest == digest) {
                 let record =
@@ -354,6 +371,7 @@ impl Inner {
         if resolved.digest != digest {
             needed.push((resolved.digest.clone(), resolved.size));
         }
+
         if self.blobs.has(&resolved.digest) {
             let manifest = self.read_manifest(&resolved.digest)?;
             needed.extend(manifest.blobs().map(|blob| (blob.digest.clone(), blob.size)));
@@ -364,12 +382,14 @@ impl Inner {
     /// Returns the image with this manifest or index. Fails if it is incomplete or does not match the reference.
     fn verify_received(&self, reference: &ImageRef, digest: &str, names: &Names) -> Result<Image> {
         digest::hex_part(digest)?;
+
         if !self.blobs.has(digest) {
             return Err(ImageError::MissingBlob {
                 image: names.display_name(),
                 digest: digest.to_owned(),
             });
         }
+
         let resolved = self.resolve_manifest(digest)?;
         if let Some(pinned) = reference.digest.as_deref()
             && pinned != digest
@@ -380,6 +400,7 @@ impl Inner {
                 &resolved.digest,
             )?;
         }
+
         self.verify_complete(&resolved.digest, names)
     }
 
@@ -387,6 +408,7 @@ impl Inner {
         let manifest = self.read_manifest(&record.digest)?;
         let config = ConfigFile::parse(&self.blobs.read_json(&manifest.config.digest)?)?;
         let mut image = Image::build(&record.digest, &manifest, config)?;
+
         image.repo_tags = record.tags.iter().cloned().collect();
         image.repo_digests = record.digests.iter().cloned().collect();
         Ok(image)
@@ -402,6 +424,7 @@ impl Inner {
         if !self.blobs.has(digest) {
             return Err(missing(digest));
         }
+
         let manifest = self.read_manifest(digest)?;
         if let Some(blob) = self.blobs.find_missing(&manifest) {
             return Err(missing(blob));
@@ -413,13 +436,18 @@ impl Inner {
             );
             return Err(ImageError::Invalid(message));
         }
-        let (digest, id) = (digest.to_owned(), manifest.config.digest);
-        self.load_image(&ImageRecord { digest, id, ..ImageRecord::default() })
+
+        self.load_image(&ImageRecord {
+            digest: digest.to_owned(),
+            id: manifest.config.digest,
+            ..ImageRecord::default()
+        })
     }
 
     /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold `catalog_lock`.
     fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
         let id = self.verify_complete(digest, names)?.id;
+
         let before = self.catalog.records();
         let mut records = before.as_ref().clone();
         let record = ImageRecord {
@@ -431,11 +459,13 @@ impl Inner {
             pulled_from: names.pulled_from.iter().cloned().collect(),
             ..ImageRecord::default()
         };
+
         let tags = record.tags.clone();
         let stored = records.add(record).clone();
         if let Some(list) = &names.index_digest {
             records.lists.extend(tags.into_iter().map(|tag| (tag, list.clone())));
         }
+
         let orphaned = self.orphaned_index_blobs(&before, &records);
         self.catalog.publish(records)?;
         self.remove_unreferenced(&orphaned)?;

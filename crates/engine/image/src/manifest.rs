@@ -76,8 +76,14 @@ pub struct Descriptor {
 
 impl Descriptor {
     pub(super) fn new(media_type: &str, digest: String, size: u64) -> Self {
-        let (media_type, annotations) = (media_type.to_owned(), BTreeMap::new());
-        Self { media_type, digest, size, platform: None, annotations, artifact_type: None }
+        Self {
+            media_type: media_type.to_owned(),
+            digest,
+            size,
+            platform: None,
+            annotations: BTreeMap::new(),
+            artifact_type: None,
+        }
     }
 
     /// Returns the descriptor of `content`.
@@ -140,30 +146,52 @@ pub(super) struct Index {
 impl Index {
     /// Selects the entry with the newest variant that `target` can run. A sole entry without a platform also matches.
     pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
-        let is_compatible = |entry: &&Descriptor| {
-            entry.platform.as_ref().is_some_and(|p| p.is_compatible_with(target))
-        };
-        let is_exact = |entry: &&Descriptor| entry.platform.as_ref() == Some(target);
-        let entries = || self.manifests.iter();
-        let sole_entry =
-            || entries().find(|_| self.manifests.len() == 1).filter(|e| e.platform.is_none());
-        let level = |entry: &&Descriptor| entry.platform.as_ref()?.level_within(target);
-        // `max_by_key` returns the last of equal entries, and the first one must win.
-        let best_entry = || entries().rev().filter(is_compatible).max_by_key(level);
-        let entry = entries().find(is_exact).or_else(best_entry).or_else(sole_entry);
         if self.manifests.is_empty() {
             return Err(ImageError::Invalid(format!("manifest list {name} is empty")));
         }
-        let entry = entry.ok_or_else(|| ImageError::NoMatchingPlatform {
+
+        let entry = self.best_entry(target).ok_or_else(|| ImageError::NoMatchingPlatform {
             reference: name.to_owned(),
             requested: target.to_string(),
-            available: entries()
-                .take(MAX_REPORTED_PLATFORMS)
-                .map(|e| e.platform.as_ref().map_or("unknown".into(), |p| excerpt(p.to_string())))
-                .collect::<Vec<_>>()
-                .join(", "),
+            available: self.describe_platforms(),
         })?;
-        digest::hex_part(&entry.digest).map(|_| entry)
+        digest::hex_part(&entry.digest)?;
+        Ok(entry)
+    }
+
+    fn best_entry(&self, target: &Platform) -> Option<&Descriptor> {
+        if let [sole] = self.manifests.as_slice()
+            && sole.platform.is_none()
+        {
+            return Some(sole);
+        }
+
+        let exact = self.manifests.iter().find(|entry| entry.platform.as_ref() == Some(target));
+        if exact.is_some() {
+            return exact;
+        }
+
+        // `max_by_key` returns the last of equal entries, and the first one must win.
+        let (entry, _) = self
+            .manifests
+            .iter()
+            .rev()
+            .filter_map(|entry| Some((entry, entry.platform.as_ref()?)))
+            .filter(|(_, platform)| platform.is_compatible_with(target))
+            .max_by_key(|(_, platform)| platform.level_within(target))?;
+        Some(entry)
+    }
+
+    /// Lists the platforms of the first entries for an error message.
+    fn describe_platforms(&self) -> String {
+        let mut platforms = Vec::new();
+        for entry in self.manifests.iter().take(MAX_REPORTED_PLATFORMS) {
+            platforms.push(match &entry.platform {
+                Some(platform) => excerpt(platform.to_string()),
+                None => "unknown".to_owned(),
+            });
+        }
+        platforms.join(", ")
     }
 }
 
@@ -184,9 +212,11 @@ impl Document {
                 None => "manifest has no schema version".to_owned(),
             }));
         }
+
         if value.get("manifests").is_some() {
             return Ok(Self::Index(parse_json(bytes, "image index")?));
         }
+
         let manifest: Manifest = parse_json(bytes, "manifest")?;
         for blob in manifest.blobs() {
             digest::hex_part(&blob.digest)?;
@@ -195,6 +225,7 @@ impl Document {
             let subject = "number of layers".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
         }
+
         Ok(Self::Manifest(manifest))
     }
 }
@@ -221,13 +252,14 @@ impl Platform {
 
     /// Returns whether an image built for `self` runs on `target`. A missing variant matches any variant.
     pub fn is_compatible_with(&self, target: &Self) -> bool {
-        self.os == target.os
-            && canonical_architecture(&self.architecture)
-                == canonical_architecture(&target.architecture)
-            && (self.variant == target.variant
-                || self.variant.is_none()
-                || target.variant.is_none()
-                || self.level_within(target).is_some())
+        let is_same_architecture = canonical_architecture(&self.architecture)
+            == canonical_architecture(&target.architecture);
+        let is_variant_supported = self.variant == target.variant
+            || self.variant.is_none()
+            || target.variant.is_none()
+            || self.level_within(target).is_some();
+
+        self.os == target.os && is_same_architecture && is_variant_supported
     }
 }
 
@@ -236,34 +268,42 @@ impl std::str::FromStr for Platform {
 
     /// Parses `os/architecture[/variant]`, or only an OS or architecture. The missing component defaults to the host's.
     fn from_str(text: &str) -> Result<Self> {
-        let host = Self::host();
+        const UNKNOWN: &str = "unknown operating system or architecture";
+
         let lower = text.to_ascii_lowercase();
-        let invalid =
-            |reason: &str| ImageError::InvalidPlatform(format!("\"{}\": {reason}", excerpt(text)));
-        let is_name = |part: &&str| {
-            !part.is_empty()
-                && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
-        };
         let parts: Vec<&str> = lower.split('/').collect();
-        if !parts.first().is_some_and(is_name) {
-            return Err(invalid("the first part is an invalid OS component"));
+        if !parts.first().is_some_and(|part| is_platform_component(part)) {
+            return Err(invalid_platform(text, "the first part is an invalid OS component"));
         }
-        let unknown = || invalid("unknown operating system or architecture");
-        let (os, arch, variant) = match parts.as_slice() {
-            _ if !parts.iter().all(is_name) => return Err(unknown()),
-            [os] if OPERATING_SYSTEMS.contains(os) => {
-                (*os, host.architecture.as_str(), host.variant)
+        if !parts.iter().all(|part| is_platform_component(part)) {
+            return Err(invalid_platform(text, UNKNOWN));
+        }
+
+        let host = Self::host();
+        let (os, architecture, variant) = match parts[..] {
+            [os] if OPERATING_SYSTEMS.contains(&os) => {
+                (os, host.architecture.as_str(), host.variant)
             }
-            [arch] if ARCHITECTURES.iter().any(|aliases| aliases.contains(arch)) => {
-                ("linux", *arch, None)
+            [arch] if ARCHITECTURES.iter().any(|aliases| aliases.contains(&arch)) => {
+                ("linux", arch, None)
             }
-            [os, arch] => (*os, *arch, None),
-            [os, arch, variant] => (*os, *arch, Some((*variant).to_owned())),
-            _ => return Err(unknown()),
+            [os, arch] => (os, arch, None),
+            [os, arch, variant] => (os, arch, Some(variant.to_owned())),
+            _ => return Err(invalid_platform(text, UNKNOWN)),
         };
-        let architecture = canonical_architecture(arch).to_owned();
+
+        let architecture = canonical_architecture(architecture).to_owned();
         Ok(Self { os: os.to_owned(), architecture, variant })
     }
+}
+
+fn is_platform_component(part: &str) -> bool {
+    !part.is_empty()
+        && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte))
+}
+
+fn invalid_platform(text: &str, reason: &str) -> ImageError {
+    ImageError::InvalidPlatform(format!("\"{}\": {reason}", excerpt(text)))
 }
 
 /// Resolves an alias such as `x86_64` to the OCI name of the architecture.
@@ -274,7 +314,10 @@ fn canonical_architecture(name: &str) -> &str {
 impl std::fmt::Display for Platform {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.os, self.architecture)?;
-        self.variant.as_ref().map_or(Ok(()), |variant| write!(f, "/{variant}"))
+        if let Some(variant) = &self.variant {
+            write!(f, "/{variant}")?;
+        }
+        Ok(())
     }
 }
 
@@ -335,14 +378,20 @@ impl Image {
                 diff_ids.len()
             )));
         }
+
         let mut parent_chain_id: Option<String> = None;
         let mut layers = Vec::with_capacity(diff_ids.len());
         for (descriptor, diff_id) in manifest.layers.iter().zip(diff_ids) {
             let chain_id = Layer::compute_chain_id(parent_chain_id.as_deref(), &diff_id);
             parent_chain_id = Some(chain_id.clone());
-            let (digest, size) = (descriptor.digest.clone(), descriptor.size);
-            layers.push(Layer { digest, size, diff_id, chain_id });
+            layers.push(Layer {
+                digest: descriptor.digest.clone(),
+                size: descriptor.size,
+                diff_id,
+                chain_id,
+            });
         }
+
         Ok(Self {
             digest: digest.to_owned(),
             id: manifest.config.digest.clone(),

@@ -23,8 +23,13 @@ impl Names {
     /// Returns the names for a pull or transfer of `reference`: its name with `digest`, and its tag. A reference with a
     /// digest never creates a tag, because the tag is not verified against that digest.
     pub(super) fn from_reference(reference: &ImageRef, digest: &str) -> Self {
+        let mut tags = BTreeSet::new();
+        if reference.digest.is_none() {
+            tags.insert(reference.tagged_name());
+        }
+
         Self {
-            tags: reference.digest.is_none().then(|| reference.tagged_name()).into_iter().collect(),
+            tags,
             digests: [format!("{}@{digest}", reference.familiar_name())].into(),
             stack: None,
             index_digest: None,
@@ -40,9 +45,10 @@ impl Names {
 
     /// Points the tags at the index with this digest, and adds `name@digest` references for the index.
     pub(super) fn set_index(&mut self, digest: String) {
-        let name =
-            |tag: &String| tag.rsplit_once(':').map_or(tag.clone(), |(name, _)| name.to_owned());
-        self.digests.extend(self.tags.iter().map(|tag| format!("{}@{digest}", name(tag))));
+        for tag in &self.tags {
+            let name = tag.rsplit_once(':').map_or(tag.as_str(), |(name, _)| name);
+            self.digests.insert(format!("{name}@{digest}"));
+        }
         self.index_digest = Some(digest);
     }
 

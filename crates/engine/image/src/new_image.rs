@@ -37,6 +37,7 @@ impl NewImage {
             let reason = "new image name must not contain a digest".to_owned();
             return Err(ImageError::InvalidReference { reference: name.clone(), reason });
         }
+
         Ok(Names { tags: [reference.tagged_name()].into(), ..Names::default() })
     }
 }
@@ -93,6 +94,7 @@ impl Inner {
         let bytes = serde_json::to_vec(&ConfigDocument { config, origin })
             .map_err(|e| ImageError::Invalid(format!("failed to serialize image config: {e}")))?;
         let (id, size) = self.blobs.put_bytes(&bytes)?;
+
         let manifest = Manifest::oci(Descriptor::new(OCI_CONFIG, id.clone(), size), layers);
         Ok((store_manifest(self, &manifest)?, id))
     }

@@ -33,37 +33,49 @@ impl ImageStore {
 
 fn load_or_scan(layer: &Path) -> Vec<u32> {
     let cache = layer.with_file_name(CACHE_FILE);
-    let cached = fs::read(&cache).ok().and_then(|json| serde_json::from_slice(&json).ok());
-    cached.unwrap_or_else(|| {
-        let ids = scan(layer);
+    if let Ok(json) = fs::read(&cache)
+        && let Ok(ids) = serde_json::from_slice(&json)
+    {
+        return ids;
+    }
+
+    let ids = scan(layer);
+    if let Ok(json) = serde_json::to_vec(&ids) {
         // A missing or truncated cache file only causes another scan.
-        let _ = serde_json::to_vec(&ids).map(|json| fs::write(&cache, json));
-        ids
-    })
+        let _ = fs::write(&cache, json);
+    }
+    ids
 }
 
 /// Scans a layer without following symlinks. Layers are immutable, so it is safe to access their files by path.
 fn scan(layer: &Path) -> Vec<u32> {
     let mut blocks = BTreeMap::new();
-    let mut record = |meta: &fs::Metadata| {
-        for id in [meta.uid(), meta.gid()].into_iter().filter(|id| *id >= BLOCK_SIZE) {
-            blocks.entry(id / BLOCK_SIZE).or_insert(id);
-        }
-    };
     if let Ok(meta) = fs::metadata(layer) {
-        record(&meta);
+        record_owners(&mut blocks, &meta);
     }
+
     let mut pending = vec![layer.to_owned()];
     while let Some(dir) = pending.pop() {
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(dir) else { continue };
+        for entry in entries.flatten() {
             let Ok(meta) = entry.metadata() else { continue };
-            record(&meta);
+            record_owners(&mut blocks, &meta);
             if meta.is_dir() {
                 pending.push(entry.path());
             }
         }
     }
+
     blocks.into_values().collect()
+}
+
+/// Adds the owners of a file to `blocks`, which maps a block number to the first ID found in it.
+fn record_owners(blocks: &mut BTreeMap<u32, u32>, meta: &fs::Metadata) {
+    for id in [meta.uid(), meta.gid()] {
+        if id >= BLOCK_SIZE {
+            blocks.entry(id / BLOCK_SIZE).or_insert(id);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -41,6 +41,7 @@ impl ImageStore {
             let (bytes, _) = registry.fetch_manifest(Some(&entry.digest)).await?;
             document = Document::parse(&bytes)?;
         }
+
         let Document::Manifest(manifest) = document else {
             return Err(ImageError::Unsupported(format!("nested index in {digest}")));
         };
@@ -52,6 +53,7 @@ impl ImageStore {
         if manifest.layers.is_empty() {
             return Err(ImageError::Invalid(format!("plugin {name} has no layers")));
         }
+
         let config = fetch_small_blob(&registry, &manifest.config).await?;
         Ok(RemotePlugin { digest, config, registry, layers: manifest.layers })
     }
@@ -66,18 +68,25 @@ impl ImageStore {
     ) -> Result<Vec<PathBuf>> {
         let required = plugin.layers.clone();
         self.with_inner(move |inner| inner.check_disk_space_for(required.iter())).await?;
-        let (mut names, mut quota) = (Vec::new(), entries::MAX_UNPACKED_SIZE);
+
+        let mut names = Vec::new();
+        let mut quota = entries::MAX_UNPACKED_SIZE;
         for (index, blob) in plugin.layers.iter().enumerate() {
-            let report = |step, current| {
-                let (digest, total) = (blob.digest.clone(), blob.size);
-                progress(PullProgress { digest, step, current, total });
-            };
-            let (partial_path, archive) = (dir.join("partial"), dir.join("archive"));
+            let partial_path = dir.join("partial");
+            let archive = dir.join("archive");
             let lock = self.inner.download_locks.lock(&partial_path.to_string_lossy()).await;
-            let (registry, blob_path, lock) = (&plugin.registry, archive.clone(), Arc::new(lock));
-            let download = Download { registry, blob, partial_path, blob_path, lock };
-            download.run(&|current| report(PullStep::Downloading, current)).await?;
-            report(PullStep::Complete, blob.size);
+            let download = Download {
+                registry: &plugin.registry,
+                blob,
+                partial_path,
+                blob_path: archive.clone(),
+                lock: Arc::new(lock),
+            };
+            download
+                .run(&|current| progress(PullProgress::new(blob, PullStep::Downloading, current)))
+                .await?;
+            progress(PullProgress::new(blob, PullStep::Complete, blob.size));
+
             let name = PathBuf::from(index.to_string());
             let target = dir.join(&name);
             quota -= spawn_blocking(move || unpack_archive(&archive, &target, quota)).await??;
@@ -92,6 +101,7 @@ fn unpack_archive(archive: &Path, target: &Path, quota: u64) -> Result<u64> {
     let context = || "unpack a plugin layer".to_owned();
     fs::create_dir(target).context(context)?;
     fs::set_permissions(target, fs::Permissions::from_mode(0o755)).context(context)?;
+
     let (decoded, _) =
         fs::File::open(archive).and_then(compression::decompress).context(context)?;
     let size = unpack::unpack(decoded, target, quota)?;

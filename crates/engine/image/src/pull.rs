@@ -59,6 +59,12 @@ pub struct PullProgress {
     pub total: u64,
 }
 
+impl PullProgress {
+    pub(super) fn new(blob: &Descriptor, step: PullStep, current: u64) -> Self {
+        Self { digest: blob.digest.clone(), step, current, total: blob.size }
+    }
+}
+
 /// State of a blob during a pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullStep {
@@ -81,22 +87,28 @@ impl ImageStore {
     ) -> Result<Image> {
         let reference = ImageRef::parse(name)?;
         let access = &self.registries().with_restriction(options.restriction.as_ref());
-        let timeout = options.response_timeout;
-        let (auth, platform) = (options.auth.clone(), options.platform.clone());
-        let (mirrors, upstream) = Registry::pull_sources(access, &reference, auth, timeout).await?;
-        let platform = platform.unwrap_or_else(Platform::host);
+        let (mirrors, upstream) = Registry::pull_sources(
+            access,
+            &reference,
+            options.auth.clone(),
+            options.response_timeout,
+        )
+        .await?;
+        let platform = options.platform.clone().unwrap_or_else(Platform::host);
+
         for mirror in mirrors {
             match self.pull_from(&mirror, &platform, &options, &progress).await {
+                Ok(image) => return Ok(image),
                 // Trying another source cannot fix a lack of disk space.
-                Err(error) if !matches!(error, ImageError::InsufficientSpace(_)) => {
-                    tracing::info!(image = name, %error, "failed to pull from mirror");
-                }
-                result => return result,
+                Err(error @ ImageError::InsufficientSpace(_)) => return Err(error),
+                Err(error) => tracing::info!(image = name, %error, "failed to pull from mirror"),
             }
         }
+
         self.pull_from(&upstream, &platform, &options, &progress).await
     }
 
+    /// Pulls the image from one source, which is a mirror or the upstream registry.
     async fn pull_from(
         &self,
         registry: &Registry,
@@ -108,47 +120,72 @@ impl ImageStore {
         let resolved = self.resolve_manifest(registry, reference, platform).await?;
         resolved.manifest.check_config_type()?;
 
+        // Progress is reported only for layers.
         let config_digest = &resolved.manifest.config.digest;
         let progress = |step: PullProgress| {
             if step.digest != *config_digest {
                 progress(step);
             }
         };
-        let mut seen = HashSet::new();
-        let blobs: Vec<Descriptor> = resolved.manifest.blobs().cloned().collect();
+        let restriction = options.restriction.as_ref();
+        self.fetch_blobs(registry, &resolved.manifest, restriction, &progress).await?;
+
+        let mut names = if options.unnamed {
+            Names::default()
+        } else {
+            Names::from_reference(reference, &resolved.pinned_digest).with_restriction(restriction)
+        };
+        names.pulled_from = Some(reference.familiar_name());
+
+        let digest = resolved.digest.clone();
+        let names_copy = names.clone();
+        let image =
+            self.with_inner(move |inner| inner.verify_complete(&digest, &names_copy)).await?;
+        self.verify_layers(&image, restriction).await?;
+
+        if let Some(top) = image.layers.last() {
+            progress(PullProgress {
+                digest: top.digest.clone(),
+                step: PullStep::Unpacking,
+                current: top.size,
+                total: top.size,
+            });
+        }
+        self.unpack_and_tag(&image, names).await
+    }
+
+    /// Downloads the config and the layers of `manifest` concurrently, if the disk has the space.
+    async fn fetch_blobs(
+        &self,
+        registry: &Registry,
+        manifest: &Manifest,
+        restriction: Option<&Restriction>,
+        progress: &(impl Fn(PullProgress) + Send + Sync),
+    ) -> Result<()> {
+        let mut blobs: Vec<Descriptor> = manifest.blobs().cloned().collect();
         let required = blobs.clone();
         self.with_inner(move |inner| inner.check_disk_space_for(required.iter())).await?;
-        let unique_blobs = blobs.into_iter().filter(|blob| seen.insert(blob.digest.clone()));
-        let restriction = options.restriction.as_ref();
+
+        // An image can contain the same layer more than once.
+        let mut seen = HashSet::new();
+        blobs.retain(|blob| seen.insert(blob.digest.clone()));
+
+        // Otherwise an operator could read the layer of another stack by listing its digest in a
+        // manifest, without ever having had the content.
         let reusable_blobs = match restriction {
             Some(restriction) => Some(self.stack_blobs(&restriction.stack).await?),
             None => None,
         };
-        stream::iter(unique_blobs)
+
+        stream::iter(blobs)
             .map(|blob| {
                 let allow_reuse =
                     reusable_blobs.as_ref().is_none_or(|digests| digests.contains(&blob.digest));
-                self.fetch_blob(registry, blob, allow_reuse, &progress)
+                self.fetch_blob(registry, blob, allow_reuse, progress)
             })
             .buffer_unordered(MAX_CONCURRENT_LAYERS)
             .try_collect::<()>()
-            .await?;
-
-        let names = match options.unnamed {
-            true => Names::default(),
-            false => Names::from_reference(reference, &resolved.pinned_digest)
-                .with_restriction(restriction),
-        };
-        let names = Names { pulled_from: Some(reference.familiar_name()), ..names };
-        let (digest, names_copy) = (resolved.digest.clone(), names.clone());
-        let image =
-            self.with_inner(move |inner| inner.verify_complete(&digest, &names_copy)).await?;
-        self.verify_layers(&image, restriction).await?;
-        if let Some(top) = image.layers.last() {
-            let (digest, step) = (top.digest.clone(), PullStep::Unpacking);
-            progress(PullProgress { digest, step, current: top.size, total: top.size });
-        }
-        self.unpack_and_tag(&image, names).await
+            .await
     }
 
     /// Verifies credentials against the registry (`host[:port]`) without storing them.
@@ -166,6 +203,7 @@ impl ImageStore {
         let (bytes, pinned_digest) = registry.fetch_manifest(reference.digest.as_deref()).await?;
         let document = Document::parse(&bytes)?;
         self.with_inner(move |inner| inner.blobs.put_bytes(&bytes)).await?;
+
         let index = match document {
             Document::Manifest(manifest) => {
                 return Ok(ResolvedManifest {
@@ -176,6 +214,7 @@ impl ImageStore {
             }
             Document::Index(index) => index,
         };
+
         let entry = index.select(&reference.familiar(), platform)?;
         let (bytes, digest) = registry.fetch_manifest(Some(&entry.digest)).await?;
         let Document::Manifest(manifest) = Document::parse(&bytes)? else {
@@ -195,17 +234,14 @@ impl ImageStore {
         allow_reuse: bool,
         progress: &(impl Fn(PullProgress) + Send + Sync),
     ) -> Result<()> {
-        let report = |step, current| {
-            let (digest, total) = (blob.digest.clone(), blob.size);
-            progress(PullProgress { digest, step, current, total });
-        };
         let partial_path = self.partial_path(&registry.reference().registry, &blob.digest)?;
         let lock = Arc::new(self.inner.download_locks.lock(&partial_path.to_string_lossy()).await);
         if allow_reuse && self.has_blob(&blob.digest).await {
-            report(PullStep::Exists, blob.size);
+            progress(PullProgress::new(&blob, PullStep::Exists, blob.size));
             return Ok(());
         }
-        let on_bytes = |current| report(PullStep::Downloading, current);
+
+        let on_bytes = |current| progress(PullProgress::new(&blob, PullStep::Downloading, current));
         let blob_path = self.inner.blobs.path(&blob.digest)?;
         let download =
             Download { registry, blob: &blob, partial_path: partial_path.clone(), blob_path, lock };
@@ -215,7 +251,8 @@ impl ImageStore {
                 drop(tokio::fs::remove_file(partial_path).await);
             }
         }
-        report(PullStep::Complete, blob.size);
+
+        progress(PullProgress::new(&blob, PullStep::Complete, blob.size));
         Ok(())
     }
 

@@ -53,10 +53,13 @@ impl ImageStore {
     ) -> Result<PushResult> {
         let reference = ImageRef::parse(name)?;
         let name = reference.tagged_name();
+
         // One lookup, because a tag that moves in between would give one image the digest of another.
         let (manifest_digest, bytes) = self.with_inner(move |inner| inner.document(&name)).await?;
-        let (digest, size) = (digest::from_bytes(&bytes), bytes.len() as u64);
+        let digest = digest::from_bytes(&bytes);
+        let size = bytes.len() as u64;
         let document = Document::parse(&bytes)?;
+
         let push = async {
             let registry = Registry::for_push(&self.registries(), &reference, auth).await?;
             match self.upload_document(&registry, &document, &bytes, &progress).await {
@@ -68,8 +71,12 @@ impl ImageStore {
             }
         };
         push.await.map_err(|error| to_push_error(&reference, error))?;
+
+        // The digest reference records that the registry has a copy.
         let mut names = Names::from_reference(&reference, &digest);
-        names.index_digest = Some(digest.clone()).filter(|digest| *digest != manifest_digest);
+        if digest != manifest_digest {
+            names.index_digest = Some(digest.clone());
+        }
         self.with_catalog_lock(move |inner| inner.register_image(&manifest_digest, &names)).await?;
         Ok(PushResult { digest, size })
     }
@@ -110,6 +117,7 @@ impl ImageStore {
             let reason = format!("nested index {}", entry.digest);
             return Err(ImageError::Unsupported(reason));
         };
+
         self.upload_content(registry, &manifest, progress).await?;
         let media_type = manifest.media_type.as_deref().unwrap_or(OCI_MANIFEST);
         registry.put_manifest(Some(&entry.digest), media_type, bytes).await
@@ -146,14 +154,17 @@ impl ImageStore {
         blob: &Descriptor,
         progress: impl Fn(PushProgress) + Send + Sync + 'static,
     ) -> Result<()> {
-        let (digest, total) = (blob.digest.clone(), blob.size);
+        let digest = blob.digest.clone();
+        let total = blob.size;
         let report = move |step, current| {
             progress(PushProgress { digest: digest.clone(), step, current, total });
         };
+
         if registry.has_blob(&blob.digest).await? {
             report(PushStep::Exists, total);
             return Ok(());
         }
+
         let (content, size) = self.open_blob(&blob.digest).await?;
         let report = std::sync::Arc::new(report);
         let report_sent = report.clone();
@@ -182,6 +193,10 @@ pub(super) fn to_push_error(reference: &ImageRef, error: ImageError) -> ImageErr
         ImageError::Busy { reason, .. } | ImageError::Registry { reason, .. } => excerpt(reason),
         other => return other,
     };
-    let (registry, reference) = (reference.registry.clone(), reference.tagged_name());
-    ImageError::Push { registry, reference, reason }
+
+    ImageError::Push {
+        registry: reference.registry.clone(),
+        reference: reference.tagged_name(),
+        reason,
+    }
 }

@@ -11,12 +11,14 @@ impl Inner {
         if !self.catalog.is_missing() {
             return Ok(());
         }
+
         let mut records = Records::default();
         for digest in self.blobs.list_manifest_candidates()? {
             if let Some(record) = self.recover_record(digest) {
                 records.add(record);
             }
         }
+
         let recovered = records.images.len();
         if recovered > 0 {
             tracing::warn!(

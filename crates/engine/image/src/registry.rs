@@ -27,10 +27,10 @@ use swarm_http_client::{
 use swarm_reference::ImageRef;
 
 use self::access::Route;
-pub use self::access::{InsecureRegistry, RegistryAccess};
+pub use self::access::{InsecureRegistry, InvalidInsecureRegistry, RegistryAccess};
 use self::auth::AuthError;
 pub use self::auth::RegistryAuth;
-pub use self::mirror::Mirror;
+pub use self::mirror::{InvalidMirror, Mirror};
 use self::tls_error::TlsHints;
 pub use self::trusted::{RegistryLookup, TrustedRegistries, TrustedRegistry};
 use super::blobs::{MAX_BLOB_SIZE, verify_digest};
@@ -39,8 +39,10 @@ use super::error::{ImageError, Result};
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{DOCKER_MANIFEST, DOCKER_MANIFEST_LIST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 
-/// Docker Hub's host in image references, and its actual registry host.
-const DOCKER_HUB: (&str, &str) = ("docker.io", "registry-1.docker.io");
+/// Docker Hub's host in image references.
+const DOCKER_HUB: &str = "docker.io";
+/// The host that serves the registry API of Docker Hub.
+const DOCKER_HUB_API: &str = "registry-1.docker.io";
 /// Maximum time to wait for data from a registry.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`]. Prevents a slow
@@ -81,8 +83,8 @@ impl BlobStream {
     }
 
     /// Returns the next chunk, or `None` at the end of the stream.
-    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, String> {
-        self.body.chunk().await.map_err(|error| error.to_string())
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, HttpError> {
+        self.body.chunk().await
     }
 }
 
@@ -98,9 +100,12 @@ impl Registry {
         let route = access.resolve_route(&reference.registry, timeout).await?;
         let auth = auth.or_else(|| access.default_credentials(&reference.registry));
         if auth.is_none() && access.trusted.find(&reference.registry).is_some() {
-            let (registry, reference) = (reference.registry.clone(), reference.familiar());
-            return Err(ImageError::ManagersOnly { registry, reference });
+            return Err(ImageError::ManagersOnly {
+                registry: reference.registry.clone(),
+                reference: reference.familiar(),
+            });
         }
+
         Self::with_route(route, access, reference, auth, response_timeout)
     }
 
@@ -115,6 +120,7 @@ impl Registry {
         let http = route
             .build_client(&reference.registry, response_timeout)
             .map_err(|error| registry_error(reference, error.to_string()))?;
+
         Ok(Self {
             http,
             url: format!("{}{}", route.url(&reference.registry), reference.repository),
@@ -149,10 +155,13 @@ impl Registry {
         for route in access.mirror_routes(&reference.registry).await? {
             mirrors.push(Self::with_route(route, access, reference, None, response_timeout)?);
         }
+
         if let Some(mut cache) = access.trusted.find_cache(&reference.registry) {
-            let (auth, route) = (cache.auth.take(), Route::trusted(cache));
+            let auth = cache.auth.take();
+            let route = Route::trusted(cache);
             mirrors.push(Self::with_route(route, access, reference, auth, response_timeout)?);
         }
+
         Ok(mirrors)
     }
 
@@ -174,31 +183,32 @@ impl Registry {
         name: &str,
         expected: Option<&str>,
     ) -> Result<(Bytes, String)> {
-        let request = self.http.get(format!("{}/manifests/{name}", self.url));
-        let request =
-            request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", ")).timeout(self.request_timeout);
+        let request = self
+            .http
+            .get(format!("{}/manifests/{name}", self.url))
+            .header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "))
+            .timeout(self.request_timeout);
         let response = self.send(request).await?;
-        let subject = || format!("manifest for {}", self.reference.familiar());
-        let over_limit = || ImageError::LimitExceeded { subject: subject(), limit: MAX_JSON_SIZE };
-        let bytes = self.read_body(response, MAX_JSON_SIZE).await?.ok_or_else(over_limit)?;
+
+        let subject = format!("manifest for {}", self.reference.familiar());
+        let Some(bytes) = self.read_body(response, MAX_JSON_SIZE).await? else {
+            return Err(ImageError::LimitExceeded { subject, limit: MAX_JSON_SIZE });
+        };
+
         let actual = digest::from_bytes(&bytes);
         if let Some(expected) = expected {
-            verify_digest(&subject(), expected, &actual)?;
+            verify_digest(&subject, expected, &actual)?;
         }
         Ok((bytes, actual))
     }
 
     /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to arbitrary hosts.
-    pub(super) async fn open_blob(
-        &self,
-        open_blob: &Descriptor,
-        offset: u64,
-    ) -> Result<BlobStream> {
-        let request = self.http.get(format!("{}/blobs/{}", self.url, open_blob.digest));
-        let request = match offset {
-            0 => request,
-            offset => request.header(RANGE, format!("bytes={offset}-")),
-        };
+    pub(super) async fn open_blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobStream> {
+        let mut request = self.http.get(format!("{}/blobs/{}", self.url, blob.digest));
+        if offset > 0 {
+            request = request.header(RANGE, format!("bytes={offset}-"));
+        }
+
         let response = self.send(request).await?;
         let resumed = response.status() == StatusCode::PARTIAL_CONTENT;
         Ok(BlobStream { resumed, body: response.into_body(MAX_BLOB_SIZE) })
@@ -223,13 +233,14 @@ impl Registry {
             let auth = self.auth.as_ref();
             let result = auth::authorize(&self.http, response.headers(), auth, &self.scope).await;
             let header = result.map_err(|error| match error {
-                AuthError::Denied(reason) => self.unauthorized_error(reason),
-                AuthError::Failed(reason) => registry_error(&self.reference, reason),
                 AuthError::Transport(error) => self.transport_error(&error),
+                error if error.is_denied() => self.unauthorized_error(error.to_string()),
+                error => self.error(error.to_string()),
             })?;
             *self.authorization.lock() = Some(header);
             response = self.send_once(retry_request).await?;
         }
+
         if response.status().is_success() {
             Ok(response)
         } else {
@@ -260,47 +271,43 @@ impl Registry {
         let status = response.status();
         let retry_after = swarm_http_client::retry_after(response.headers());
         let error = response::read_error(response).await;
-        let busy = |reason| {
-            let reference = self.reference.familiar();
-            ImageError::Busy {
-                registry: self.reference.registry.clone(),
-                reference,
-                reason,
-                retry_after,
-            }
-        };
+
+        let registry = self.reference.registry.clone();
+        let reference = self.reference.familiar();
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                busy(format!("rate limit exceeded: {}", error.description))
+                let reason = format!("rate limit exceeded: {}", error.description);
+                ImageError::Busy { registry, reference, reason, retry_after }
             }
             StatusCode::BAD_GATEWAY
             | StatusCode::SERVICE_UNAVAILABLE
             | StatusCode::GATEWAY_TIMEOUT => {
-                busy(format!("status {}: {}", status.as_u16(), error.description))
+                let reason = format!("status {}: {}", status.as_u16(), error.description);
+                ImageError::Busy { registry, reference, reason, retry_after }
             }
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
                 self.unauthorized_error(error.description)
             }
             StatusCode::NOT_FOUND if error.code != "BLOB_UNKNOWN" => {
-                let reference = self.reference.familiar();
-                ImageError::NotInRegistry { registry: self.reference.registry.clone(), reference }
+                ImageError::NotInRegistry { registry, reference }
             }
-            _ => registry_error(
-                &self.reference,
-                format!("status {}: {}", status.as_u16(), error.description),
-            ),
+            _ => self.error(format!("status {}: {}", status.as_u16(), error.description)),
         }
     }
 
     /// Converts a failed or incomplete request into an error.
     fn transport_error(&self, error: &HttpError) -> ImageError {
-        let (registry, reference) = (self.reference.registry.clone(), self.reference.familiar());
+        let registry = self.reference.registry.clone();
+        let reference = self.reference.familiar();
+
         if matches!(error, HttpError::Timeout) {
             return ImageError::Timeout { registry, reference };
         }
+
         if let Some(reason) = self.tls_hints.explain(error) {
             return ImageError::Untrusted { reference, reason };
         }
+
         let reason = error.to_string();
         if error.is_connect() && self.is_cluster_registry {
             // Retryable: on a node that has just joined, the cluster networks may not be ready yet.
@@ -314,14 +321,25 @@ impl Registry {
     }
 
     fn unauthorized_error(&self, reason: String) -> ImageError {
-        let (registry, reference) = (self.reference.registry.clone(), self.reference.familiar());
-        ImageError::Unauthorized { registry, reference, reason }
+        ImageError::Unauthorized {
+            registry: self.reference.registry.clone(),
+            reference: self.reference.familiar(),
+            reason,
+        }
+    }
+
+    /// Returns an [`ImageError::Registry`] for this registry and reference.
+    pub(super) fn error(&self, reason: String) -> ImageError {
+        registry_error(&self.reference, reason)
     }
 }
 
 fn registry_error(reference: &ImageRef, reason: String) -> ImageError {
-    let (registry, reference) = (reference.registry.clone(), reference.familiar());
-    ImageError::Registry { registry, reference, reason }
+    ImageError::Registry {
+        registry: reference.registry.clone(),
+        reference: reference.familiar(),
+        reason,
+    }
 }
 
 /// Verifies credentials against the registry (`host[:port]`).
@@ -335,13 +353,14 @@ pub(super) async fn log_in(
         let http = route.build_client(registry, READ_TIMEOUT).map_err(AuthError::Transport)?;
         auth::verify_credentials(&http, &route.url(registry), auth).await
     };
+
     result.await.map_err(|error| {
         let reason = match error {
-            AuthError::Denied(reason) | AuthError::Failed(reason) => reason,
             AuthError::Transport(error) => access
                 .tls_hints(registry, &route)
                 .explain(&error)
                 .unwrap_or_else(|| error.to_string()),
+            error => error.to_string(),
         };
         ImageError::Login { registry: registry.to_owned(), reason }
     })

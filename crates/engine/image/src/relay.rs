@@ -24,7 +24,8 @@ impl ImageStore {
 
     /// Returns the digest of the manifest or index that `name` refers to in its registry.
     pub async fn relay_digest(&self, name: &str) -> Result<String> {
-        Ok(self.relay_client(name).await?.fetch_manifest(None).await?.1)
+        let (_, digest) = self.relay_client(name).await?.fetch_manifest(None).await?;
+        Ok(digest)
     }
 
     /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if `digest` is
@@ -35,6 +36,7 @@ impl ImageStore {
         digest: &str,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
         let registry = self.relay_client(name).await?;
+
         // `None` represents the top-level document. Index entries are queued after it is fetched.
         let mut pending: Vec<Option<String>> = vec![None];
         while let Some(next) = pending.pop() {
@@ -42,6 +44,7 @@ impl ImageStore {
             if actual_digest == digest {
                 return Ok(stream::iter([Ok(bytes)]).boxed());
             }
+
             match Document::parse(&bytes)? {
                 Document::Manifest(manifest) => {
                     let blob = manifest.blobs().find(|blob| blob.digest == digest).cloned();
@@ -53,9 +56,11 @@ impl ImageStore {
                     let entries = index.manifests.into_iter().take(MAX_INDEX_ENTRIES);
                     pending.extend(entries.map(|entry| Some(entry.digest)));
                 }
+                // Nested indexes are not followed, which bounds the number of requests.
                 Document::Index(_) => {}
             }
         }
+
         Err(ImageError::NotFound(digest.to_owned()))
     }
 
@@ -69,7 +74,7 @@ async fn stream_blob(
     blob: &Descriptor,
 ) -> Result<BoxStream<'static, io::Result<Bytes>>> {
     let chunks = stream::try_unfold(registry.open_blob(blob, 0).await?, |mut body| async move {
-        let chunk = body.next().await.map_err(io::Error::other)?;
+        let chunk = body.next().await.map_err(|error| io::Error::other(error.to_string()))?;
         Ok(chunk.map(|chunk| (chunk, body)))
     });
     Ok(chunks.boxed())

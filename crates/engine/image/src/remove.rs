@@ -60,28 +60,38 @@ impl Inner {
         let record = records.find(name)?.clone();
         let user = in_use.get(&record.id);
         let untagged = names_to_remove(&record, name, force, user)?;
-        let removes_last_tag = record.tags.iter().all(|tag| untagged.contains(tag))
-            && (!record.tags.is_empty() || untagged.len() == record.digests.len());
-        let is_in_use = user.is_some();
-        let mut removed: Vec<Removed> = untagged.iter().cloned().map(Removed::Untagged).collect();
-        records.images.retain_mut(|image| {
-            if image.digest != record.digest {
-                return true;
-            }
+
+        // For an image without tags, the digest references take their place.
+        let removes_last_tag = if record.tags.is_empty() {
+            untagged.len() == record.digests.len()
+        } else {
+            record.tags.is_subset(&untagged)
+        };
+        let deletes_image = removes_last_tag && user.is_none();
+
+        if deletes_image {
+            records.images.retain(|image| image.digest != record.digest);
+        } else if let Some(image) =
+            records.images.iter_mut().find(|image| image.digest == record.digest)
+        {
             image.tags.retain(|tag| !untagged.contains(tag));
-            image
-                .digests
-                .retain(|digest| removes_last_tag && is_in_use || !untagged.contains(digest));
-            !removes_last_tag || is_in_use
-        });
+            // An image that remains only for its container keeps its digest references.
+            if !removes_last_tag {
+                image.digests.retain(|digest| !untagged.contains(digest));
+            }
+        }
         records.lists.retain(|tag, _| !untagged.contains(tag));
-        let (remaining, mut orphaned) =
-            (records.clone(), self.orphaned_index_blobs(&before, &records));
-        orphaned
-            .extend(untagged.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())));
-        self.catalog.publish(records)?;
-        if removes_last_tag && !is_in_use {
-            self.remove_content(&record, &remaining)?;
+
+        // A removed `name@digest` may have been the last reference to an index.
+        let mut orphaned = self.orphaned_index_blobs(&before, &records);
+        for (_, digest) in untagged.iter().filter_map(|name| name.split_once('@')) {
+            orphaned.insert(digest.to_owned());
+        }
+
+        self.catalog.publish(records.clone())?;
+        let mut removed: Vec<Removed> = untagged.into_iter().map(Removed::Untagged).collect();
+        if deletes_image {
+            self.remove_content(&record, &records)?;
             removed.push(Removed::Deleted(record.id));
         }
         self.remove_unreferenced(&orphaned)?;
@@ -93,11 +103,13 @@ impl Inner {
         let manifest = self.read_manifest(&record.digest)?;
         let image = self.load_image(record)?;
         let (live_blobs, live_chains) = self.referenced_content(remaining);
+
         for layer in &image.layers {
             if !live_chains.contains(&layer.chain_id) {
                 self.layers.remove(&layer.chain_id)?;
             }
         }
+
         let digests = manifest.blobs().map(|blob| blob.digest.as_str());
         let digests = digests.chain([record.digest.as_str()]).chain(record.pinned_digests());
         for digest in digests.filter(|digest| !live_blobs.contains(*digest)) {
@@ -111,7 +123,9 @@ impl Inner {
         &self,
         records: &Records,
     ) -> (HashSet<String>, HashSet<String>) {
-        let (mut blobs, mut chains) = (HashSet::new(), HashSet::new());
+        let mut blobs = HashSet::new();
+        let mut chains = HashSet::new();
+
         for record in &records.images {
             blobs.extend([record.digest.clone(), record.id.clone()]);
             blobs.extend(record.pinned_digests().map(str::to_owned));
@@ -126,6 +140,7 @@ impl Inner {
             }
         }
         blobs.extend(records.lists.values().flat_map(|index| self.index_blobs(index)));
+
         let leased = self.leases.lock().values().flatten().cloned().collect::<Vec<_>>();
         for layer in self.build_cache.layers().into_iter().chain(leased) {
             blobs.insert(layer.digest);
@@ -138,27 +153,34 @@ impl Inner {
     /// and partial downloads older than `cutoff`. Requires exclusive access to the store.
     pub(super) fn remove_orphans(&self, cutoff: SystemTime) -> Result<()> {
         let (blobs, chains) = self.referenced_content(&self.catalog.records());
+
         for chain in self.layers.chain_ids()?.iter().filter(|chain| !chains.contains(*chain)) {
             self.layers.remove(chain)?;
         }
-        for digest in self.blobs.older_than(cutoff)?.iter().filter(|d| !blobs.contains(*d)) {
+        for digest in
+            self.blobs.older_than(cutoff)?.iter().filter(|digest| !blobs.contains(*digest))
+        {
             self.blobs.remove(digest)?;
         }
         for path in blobs::files_older_than(&self.root.join(PARTIAL_DIR), cutoff)? {
             std::fs::remove_file(&path).context(|| format!("remove {}", path.display()))?;
         }
+
         Ok(())
     }
 }
 
 /// Returns `tag`, plus the image's digest references in the same repository if this is its last tag there.
 fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
-    let in_repository = |name: &&String| strip_tag(name) == strip_tag(&tag);
-    let is_last_in_repository = record.tags.iter().filter(in_repository).count() == 1;
-    let mut untagged: BTreeSet<String> = match is_last_in_repository {
-        true => record.digests.iter().filter(in_repository).cloned().collect(),
-        false => BTreeSet::new(),
-    };
+    let repository = strip_tag(&tag);
+    let tags_in_repository =
+        record.tags.iter().filter(|name| strip_tag(name) == repository).count();
+
+    let mut untagged = BTreeSet::new();
+    if tags_in_repository == 1 {
+        untagged
+            .extend(record.digests.iter().filter(|name| strip_tag(name) == repository).cloned());
+    }
     untagged.insert(tag);
     untagged
 }
@@ -170,25 +192,29 @@ fn names_to_remove(
     force: bool,
     user: Option<&ImageUser>,
 ) -> Result<BTreeSet<String>> {
-    let all_names = || record.tags.iter().chain(&record.digests).cloned().collect();
+    let all_names: BTreeSet<String> = record.tags.union(&record.digests).cloned().collect();
     let Some(reference) = matching_reference(record, name) else {
-        return check_removal_by_id(record, force, user).map(|()| all_names());
+        check_removal_by_id(record, force, user)?;
+        return Ok(all_names);
     };
-    if record.tags.contains(&reference) {
-        if record.tags.len() > 1 {
-            return Ok(references_to_untag(record, reference));
-        }
-    } else if record.tags.len() + record.digests.len() > 1 {
+
+    // If the image keeps another name, its containers are not affected.
+    let is_tag = record.tags.contains(&reference);
+    if is_tag && record.tags.len() > 1 {
+        return Ok(references_to_untag(record, reference));
+    }
+    if !is_tag && record.tags.len() + record.digests.len() > 1 {
         return Ok([reference].into());
     }
+
     match user {
         Some(user) if !force => Err(ImageError::Conflict(format!(
             "unable to remove repository reference \"{name}\" (must force) - container {} is \
-             using its referenced image {}",
+         using its referenced image {}",
             short_id(&user.container_id),
             short_id(&record.id)
         ))),
-        _ => Ok(all_names()),
+        _ => Ok(all_names),
     }
 }
 
@@ -205,6 +231,7 @@ fn check_removal_by_id(record: &ImageRecord, force: bool, user: Option<&ImageUse
         Some(user) => ("must be forced", used_by("stopped", user)),
         None => return Ok(()),
     };
+
     let id = short_id(&record.id);
     Err(ImageError::Conflict(format!("unable to delete {id} ({remedy}) - image {reason}")))
 }

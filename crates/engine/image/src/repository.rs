@@ -78,7 +78,8 @@ impl Repository {
     /// Fetches the manifest or index of the reference.
     pub async fn image_manifest(&self) -> Result<RemoteManifest> {
         let result = self.registry.fetch_manifest(None).await;
-        RemoteManifest::parse(result.map_err(|error| self.reword(error))?.0)
+        let (content, _) = result.map_err(|error| self.reword(error))?;
+        RemoteManifest::parse(content)
     }
 
     /// Fetches a manifest or index by tag or digest. Returns `None` if it does not exist.
@@ -89,6 +90,7 @@ impl Repository {
         } else {
             self.registry.fetch_tagged_manifest(name).await
         };
+
         match result {
             Ok((content, _)) => RemoteManifest::parse(content).map(Some),
             Err(ImageError::NotInRegistry { .. }) => Ok(None),
@@ -133,21 +135,22 @@ impl Repository {
     {
         let name = format!("{}:{tag}", self.registry.reference().familiar_name());
         let _lock = self.store.inner.remote_tag_locks.lock(&name).await;
+
         for _ in 0..=MAX_TAG_WRITES {
             let Some(manifest) = update(self.manifest(tag).await?).await? else { return Ok(()) };
             self.put_manifest(tag, &manifest).await?;
         }
+
         Err(ImageError::Conflict(format!("another client keeps overwriting {name}")))
     }
 
     /// Converts an error, which is worded for pulls, if the client is used for a push.
     fn reword(&self, error: ImageError) -> ImageError {
-        match (self.access, error) {
-            (RepositoryAccess::Pull, error) | (_, error @ ImageError::NotInRegistry { .. }) => {
-                error
-            }
-            (RepositoryAccess::Push, error) => to_push_error(self.registry.reference(), error),
+        let is_not_found = matches!(error, ImageError::NotInRegistry { .. });
+        if self.access == RepositoryAccess::Pull || is_not_found {
+            return error;
         }
+        to_push_error(self.registry.reference(), error)
     }
 }
 

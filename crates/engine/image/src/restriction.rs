@@ -27,6 +27,19 @@ pub struct Restriction {
     pub repository_allowed: bool,
 }
 
+impl Restriction {
+    /// Returns whether the task may use the cached image `record` under a name in `repository`.
+    fn allows(&self, record: &ImageRecord, repository: &str) -> bool {
+        let mut names = record.tags.iter().chain(&record.digests);
+        let is_in_repository = names.any(|name| strip_tag(name) == repository)
+            || record.former_repositories.contains(repository);
+
+        // Even an image of the stack cannot borrow the name of another repository, which the
+        // trust policy may allow.
+        is_in_repository && (self.repository_allowed || record.stacks.contains(&self.stack))
+    }
+}
+
 impl ImageStore {
     /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Image IDs
     /// are not accepted under a restriction.
@@ -35,7 +48,8 @@ impl ImageStore {
         name: &str,
         restriction: Option<&Restriction>,
     ) -> Result<Image> {
-        let (name, restriction) = (name.to_owned(), restriction.cloned());
+        let name = name.to_owned();
+        let restriction = restriction.cloned();
         self.with_inner(move |inner| {
             inner.load_image(inner.catalog.records().find_allowed(&name, restriction.as_ref())?)
         })
@@ -49,20 +63,28 @@ impl ImageStore {
         restriction: Option<&Restriction>,
         digest: &str,
     ) -> Result<bool> {
-        let (name, restriction, digest) =
-            (name.to_owned(), restriction.cloned(), digest.to_owned());
+        let name = name.to_owned();
+        let restriction = restriction.cloned();
+        let digest = digest.to_owned();
+
         self.with_inner(move |inner| {
             let records = inner.catalog.records();
             let record = match records.find_allowed(&name, restriction.as_ref()) {
                 Err(ImageError::NotFound(_)) => return Ok(false),
                 result => result?,
             };
-            // Only trust an index that an admin assembled, because an index from a registry can reference any manifest.
-            let index_blobs = records.index_digest(&name).map(|index| inner.index_blobs(index));
+
             let is_pinned = name.split_once('@').is_some_and(|(_, pinned)| pinned == digest);
-            Ok((is_pinned && record.has_digest(&digest))
+            if (is_pinned && record.has_digest(&digest))
                 || inner.image_blobs(record).contains(&digest)
-                || index_blobs.is_some_and(|blobs| blobs.contains(&digest)))
+            {
+                return Ok(true);
+            }
+
+            // Only trust an index that an admin assembled, because an index from a registry can reference any manifest.
+            Ok(records
+                .index_digest(&name)
+                .is_some_and(|index| inner.index_blobs(index).contains(&digest)))
         })
         .await
     }
@@ -85,16 +107,24 @@ impl ImageStore {
         restriction: Option<&Restriction>,
     ) -> Result<()> {
         let Some(restriction) = restriction else { return Ok(()) };
-        let (layers, stack) = (image.layers.clone(), restriction.stack.clone());
+        let layers = image.layers.clone();
+        let stack = restriction.stack.clone();
+
         self.with_inner(move |inner| {
-            let records = inner.catalog.records();
-            let images =
-                records.stack_images(&stack).filter_map(|record| inner.load_image(record).ok());
-            let key = |layer: &Layer| (layer.digest.clone(), layer.diff_id.clone());
-            let mut verified: HashSet<_> =
-                images.flat_map(|image| image.layers).map(|layer| key(&layer)).collect();
-            let mut unverified = layers.iter().filter(|layer| verified.insert(key(layer)));
-            unverified.try_for_each(|layer| inner.verify_layer(layer))
+            // The layers of the stack's images were verified when the stack received them.
+            let mut verified = HashSet::new();
+            for record in inner.catalog.records().stack_images(&stack) {
+                let Ok(image) = inner.load_image(record) else { continue };
+                verified
+                    .extend(image.layers.into_iter().map(|layer| (layer.digest, layer.diff_id)));
+            }
+
+            for layer in &layers {
+                if verified.insert((layer.digest.clone(), layer.diff_id.clone())) {
+                    inner.verify_layer(layer)?;
+                }
+            }
+            Ok(())
         })
         .await
     }
@@ -104,21 +134,19 @@ impl Records {
     fn find_allowed(&self, name: &str, restriction: Option<&Restriction>) -> Result<&ImageRecord> {
         let Some(restriction) = restriction else { return self.find(name) };
         let reference = ImageRef::parse(name)?;
-        let (tag, requested_repository) = (reference.tagged_name(), reference.familiar_name());
-        let matches_name = |record: &&ImageRecord| match &reference.digest {
-            Some(digest) => record.has_digest(digest),
-            None => record.tags.contains(&tag),
-        };
-        let is_allowed = |record: &&ImageRecord| {
-            let mut names = record.tags.iter().chain(&record.digests);
-            let is_in_repository = names.any(|name| strip_tag(name) == requested_repository)
-                || record.former_repositories.contains(&requested_repository);
-            // Even an image of the stack cannot borrow the name of another repository, which the trust policy may allow.
-            is_in_repository
-                && (restriction.repository_allowed || record.stacks.contains(&restriction.stack))
-        };
-        let result = self.images.iter().filter(matches_name).find(is_allowed);
-        result.ok_or_else(|| ImageError::NotFound(name.to_owned()))
+        let tag = reference.tagged_name();
+        let repository = reference.familiar_name();
+
+        for record in &self.images {
+            let matches_name = match &reference.digest {
+                Some(digest) => record.has_digest(digest),
+                None => record.tags.contains(&tag),
+            };
+            if matches_name && restriction.allows(record, &repository) {
+                return Ok(record);
+            }
+        }
+        Err(ImageError::NotFound(name.to_owned()))
     }
 
     fn stack_images<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a ImageRecord> {
@@ -139,12 +167,14 @@ impl Inner {
         let (decoded, _) = compression::decompress(file).context(context)?;
         let (actual, size) =
             HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
+
         // A chain ID is the digest of the string "<parent chain ID> <diff ID>". A base layer with that string as its
         // content would have the same chain ID, and so would reuse another image's unpacked layer. The string is shorter
         // than any tar archive.
         if (1..TAR_BLOCK_SIZE).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
         }
+
         verify_digest(&format!("uncompressed layer {}", layer.digest), &layer.diff_id, &actual)
     }
 }

@@ -10,14 +10,24 @@ use std::io::Write;
 use serde_json::json;
 use swarm_reference::ImageRef;
 
+use super::archive::blob_name;
 use super::config::ConfigFile;
 use super::error::{ImageError, IoContext, Result};
 use super::lease::ImageParts;
 use super::manifest::{Descriptor, Document, Index, OCI_INDEX, OCI_MANIFEST, Platform};
-use super::{ImageStore, Inner, digest};
+use super::{ImageStore, Inner};
 
-/// Tags of the images to export, keyed by manifest digest and optional index digest.
-type Selection = BTreeMap<(String, Option<String>), BTreeSet<String>>;
+/// Tags of the images to export.
+type Selection = BTreeMap<SelectedImage, BTreeSet<String>>;
+
+/// An image to export. The field order determines the order of the images in the archive.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SelectedImage {
+    /// Digest of the manifest.
+    digest: String,
+    /// Digest of the index, if the image is exported with its other platforms.
+    index_digest: Option<String>,
+}
 
 impl ImageStore {
     /// Writes the named images to a single archive and returns the writer. Images specified by ID are exported without a tag.
@@ -32,17 +42,29 @@ impl ImageStore {
         platform: Option<&Platform>,
         writer: W,
     ) -> Result<W> {
-        let (records, mut selection) = (self.inner.catalog.records(), Selection::new());
+        let records = self.inner.catalog.records();
+        let mut selection = Selection::new();
         for name in names {
             let record = records.find(name)?;
-            let key = match platform {
-                Some(platform) => (self.get_for_platform(name, platform).await?.digest, None),
-                None => (record.digest.clone(), records.index_digest(name).cloned()),
+            let image = match platform {
+                Some(platform) => SelectedImage {
+                    digest: self.get_for_platform(name, platform).await?.digest,
+                    index_digest: None,
+                },
+                None => SelectedImage {
+                    digest: record.digest.clone(),
+                    index_digest: records.index_digest(name).cloned(),
+                },
             };
-            let familiar = ImageRef::parse(name).map(|reference| reference.tagged_name());
-            let familiar = familiar.ok().filter(|familiar| record.tags.contains(familiar));
-            selection.entry(key).or_default().extend(familiar);
+
+            let tags = selection.entry(image).or_default();
+            if let Ok(reference) = ImageRef::parse(name)
+                && record.tags.contains(&reference.tagged_name())
+            {
+                tags.insert(reference.tagged_name());
+            }
         }
+
         self.with_inner(move |inner| inner.write_archive(selection, writer)).await
     }
 
@@ -54,11 +76,13 @@ impl ImageStore {
         names: &[String],
         writer: impl Write + Send + 'static,
     ) -> Result<String> {
-        let names: Result<BTreeSet<String>> =
-            names.iter().map(|name| Ok(ImageRef::parse(name)?.tagged_name())).collect();
-        let names = names?;
+        let mut tags = BTreeSet::new();
+        for name in names {
+            tags.insert(ImageRef::parse(name)?.tagged_name());
+        }
+
         let (digest, documents) =
-            self.with_inner(move |inner| inner.export(images, names, writer)).await?;
+            self.with_inner(move |inner| inner.export(images, tags, writer)).await?;
         // Delete the temporary documents unless an existing image shares them.
         self.with_catalog_lock(move |inner| inner.remove_unreferenced(&documents)).await?;
         Ok(digest)
@@ -73,61 +97,72 @@ impl Inner {
         names: BTreeSet<String>,
         writer: impl Write,
     ) -> Result<(String, BTreeSet<String>)> {
-        let (mut entries, mut documents) = (Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut documents = BTreeSet::new();
         for ImageParts { new_image, layers, history } in images {
             let digest = self.assemble(new_image, &layers, history)?;
             documents.insert(self.read_manifest(&digest)?.config.digest);
             documents.insert(digest.clone());
             entries.push(self.build_index_entry(&digest)?);
         }
-        let no_images = || ImageError::Invalid("no images to export".to_owned());
-        let first = entries.first().ok_or_else(no_images)?;
-        let default_image = entries.iter().find(|entry| {
-            entry
-                .platform
-                .as_ref()
-                .is_some_and(|platform| platform.is_compatible_with(&Platform::host()))
+
+        // `manifest.json` has one image per name: the one for the host, or else the first.
+        let host = Platform::host();
+        let host_entry = entries.iter().find(|entry| {
+            entry.platform.as_ref().is_some_and(|platform| platform.is_compatible_with(&host))
         });
-        let default_image = default_image.unwrap_or(first).digest.clone();
-        let index = match entries.len() {
-            1 => None,
-            _ => Some(self.store_index(entries)?.0),
+        let Some(default_entry) = host_entry.or(entries.first()) else {
+            return Err(ImageError::Invalid("no images to export".to_owned()));
         };
-        documents.extend(index.clone());
-        let digest = index.clone().unwrap_or_else(|| default_image.clone());
-        self.write_archive([((default_image, index), names)].into(), writer)?;
+
+        let mut image = SelectedImage { digest: default_entry.digest.clone(), index_digest: None };
+        if entries.len() > 1 {
+            let (index_digest, _) = self.store_index(entries)?;
+            documents.insert(index_digest.clone());
+            image.index_digest = Some(index_digest);
+        }
+
+        let digest = image.index_digest.as_ref().unwrap_or(&image.digest).clone();
+        self.write_archive([(image, names)].into(), writer)?;
         Ok((digest, documents))
     }
 
     fn write_archive<W: Write>(&self, selection: Selection, writer: W) -> Result<W> {
         let mut archive =
             Archive { builder: tar::Builder::new(writer), written_digests: BTreeSet::new() };
-        let (mut index, mut docker_manifest) = (Vec::new(), Vec::new());
-        for ((digest, index_digest), tags) in selection {
+        let mut index_entries = Vec::new();
+        let mut docker_manifest = Vec::new();
+
+        for (SelectedImage { digest, index_digest }, tags) in selection {
             let manifest = self.read_manifest(&digest)?;
             let mtime = self.creation_time(&manifest.config.digest)?;
-            for digest in manifest.blobs().map(|b| b.digest.as_str()).chain([&*digest]) {
-                archive.add_blob(self, digest, mtime)?;
+
+            for blob in manifest.blobs() {
+                archive.add_blob(self, &blob.digest, mtime)?;
             }
-            // Other platforms in the index may exist only in the registry.
-            let index_blobs = index_digest.iter().flat_map(|list| self.index_blobs(list));
-            for digest in index_blobs.filter(|digest| self.blobs.has(digest)) {
-                archive.add_blob(self, &digest, mtime)?;
+            archive.add_blob(self, &digest, mtime)?;
+            if let Some(index_digest) = &index_digest {
+                // Other platforms in the index may exist only in the registry.
+                for blob in
+                    self.index_blobs(index_digest).iter().filter(|blob| self.blobs.has(blob))
+                {
+                    archive.add_blob(self, blob, mtime)?;
+                }
             }
-            index.extend(named_entries(
-                &self.top_level_descriptor(index_digest.as_ref().unwrap_or(&digest))?,
-                &tags,
-            )?);
-            let path = |digest: &str| Ok(format!("blobs/sha256/{}", digest::hex_part(digest)?));
-            let layers = manifest.layers.iter().map(|layer| path(&layer.digest));
+
+            let descriptor = self.top_level_descriptor(index_digest.as_ref().unwrap_or(&digest))?;
+            index_entries.extend(named_entries(&descriptor, &tags)?);
+
+            let layers = manifest.layers.iter().map(|layer| blob_name(&layer.digest));
             docker_manifest.push(json!({
-                "Config": path(&manifest.config.digest)?,
+                "Config": blob_name(&manifest.config.digest)?,
                 "RepoTags": tags,
                 "Layers": layers.collect::<Result<Vec<_>>>()?,
             }));
         }
+
         let media_type = Some(OCI_INDEX.to_owned());
-        let index = Index { schema_version: 2, media_type, manifests: index };
+        let index = Index { schema_version: 2, media_type, manifests: index_entries };
         archive.add_document("index.json", &index)?;
         archive.add_document("manifest.json", &docker_manifest)?;
         archive.add_document("oci-layout", &json!({ "imageLayoutVersion": "1.0.0" }))?;
@@ -152,21 +187,25 @@ impl Inner {
         Ok(Descriptor::new(media_type, digest.to_owned(), bytes.len() as u64))
     }
 }
+
 /// Returns one index entry per tag, or a single entry for an untagged image.
 fn named_entries(entry: &Descriptor, tags: &BTreeSet<String>) -> Result<Vec<Descriptor>> {
     if tags.is_empty() {
         return Ok(vec![entry.clone()]);
     }
-    let named = |tag: &String| {
-        let reference = ImageRef::parse(tag)?;
+
+    let mut entries = Vec::new();
+    for name in tags {
+        let reference = ImageRef::parse(name)?;
         let tag = reference.tag.unwrap_or_default();
         let full_name = format!("{}/{}:{tag}", reference.registry, reference.repository);
+
         let mut entry = entry.clone();
         entry.annotations.insert("io.containerd.image.name".to_owned(), full_name);
         entry.annotations.insert("org.opencontainers.image.ref.name".to_owned(), tag);
-        Ok(entry)
-    };
-    tags.iter().map(named).collect()
+        entries.push(entry);
+    }
+    Ok(entries)
 }
 
 struct Archive<W: Write> {
@@ -178,8 +217,7 @@ impl<W: Write> Archive<W> {
     fn add_blob(&mut self, inner: &Inner, digest: &str, mtime: u64) -> Result<()> {
         if self.written_digests.insert(digest.to_owned()) {
             let (file, size) = inner.blobs.open_blob(digest)?;
-            let name = format!("blobs/sha256/{}", digest::hex_part(digest)?);
-            self.add_file(&name, size, mtime, file)?;
+            self.add_file(&blob_name(digest)?, size, mtime, file)?;
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ impl ImageStore {
                     labels: image.config.labels,
                 });
             }
+
             list.sort_by(|a, b| (&a.repo_tags, &a.id).cmp(&(&b.repo_tags, &b.id)));
             Ok(list)
         })
@@ -55,8 +56,10 @@ impl ImageStore {
             let records = inner.catalog.records();
             // Skip unreadable images, which `list` reports.
             let images = records.images.iter().filter_map(|record| inner.load_image(record).ok());
-            let layers: BTreeMap<String, u64> =
-                images.flat_map(|image| image.layers).map(|l| (l.digest, l.size)).collect();
+            let layers: BTreeMap<String, u64> = images
+                .flat_map(|image| image.layers)
+                .map(|layer| (layer.digest, layer.size))
+                .collect();
             Ok((records.images.len(), layers.values().sum()))
         })
         .await

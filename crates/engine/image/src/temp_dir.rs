@@ -39,6 +39,7 @@ impl Drop for TempDir {
         if path.as_os_str().is_empty() {
             return;
         }
+
         let remove = move || {
             if let Err(error) = swarm_disk::remove_tree(&path) {
                 tracing::warn!(%error, "failed to remove {}", path.display());
@@ -76,18 +77,20 @@ impl ImageStore {
 
 /// Returns whether `file` is a tar archive, optionally compressed. Performs blocking I/O.
 pub fn is_archive(file: impl Read) -> bool {
-    let Ok(decoded) = compression::decompress_any(file) else { return false };
-    let mut head = Vec::new();
     const HEADER_SIZE: usize = 512;
-    if decoded.take(HEADER_SIZE as u64).read_to_end(&mut head).is_err() || head.len() < HEADER_SIZE
-    {
+    const CHECKSUM_FIELD: std::ops::Range<usize> = 148..156;
+
+    let Ok(mut decoded) = compression::decompress_any(file) else { return false };
+    let mut head = [0; HEADER_SIZE];
+    if decoded.read_exact(&mut head).is_err() {
         return false;
     }
-    let header = tar::Header::from_byte_slice(&head);
+    let Ok(expected) = tar::Header::from_byte_slice(&head).cksum() else { return false };
+
     // The checksum is computed with the checksum field set to spaces.
-    let sum = |bytes: &[u8]| bytes.iter().map(|byte| u32::from(*byte)).sum::<u32>();
-    let actual = sum(&head[..148]) + 8 * u32::from(b' ') + sum(&head[156..]);
-    header.cksum().is_ok_and(|expected| expected == actual)
+    head[CHECKSUM_FIELD].fill(b' ');
+    let actual: u32 = head.into_iter().map(u32::from).sum();
+    actual == expected
 }
 
 #[cfg(test)]

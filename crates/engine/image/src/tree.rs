@@ -44,13 +44,31 @@ pub struct Resolution {
 impl Resolution {
     /// Returns the final node if the entire path exists.
     pub fn target(&self) -> Option<&Node> {
-        self.resolved.last().filter(|_| self.missing.is_empty())
+        if self.missing.is_empty() { self.resolved.last() } else { None }
     }
 
     /// Returns the resolved path, including any missing components.
     pub fn path(&self) -> PathBuf {
-        let resolved = self.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
-        self.missing.iter().fold(resolved, |path, name| path.join(name))
+        let mut path = self.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
+        path.extend(&self.missing);
+        path
+    }
+
+    /// Moves to the parent, as `..` does. The parent of the root is the root.
+    fn pop(&mut self) {
+        if self.missing.pop().is_none() && self.resolved.len() > 1 {
+            self.resolved.pop();
+        }
+    }
+
+    /// Looks up `name` in the final node. Nothing exists below a missing component.
+    fn child(&self, name: &OsStr) -> io::Result<Option<Node>> {
+        let Some(dir) = self.target() else { return Ok(None) };
+        if !dir.is_dir() {
+            let message = format!("{} is not a directory", dir.path.display());
+            return Err(io::Error::new(ErrorKind::NotADirectory, message));
+        }
+        Tree::child(dir, name)
     }
 }
 
@@ -84,11 +102,12 @@ impl Tree {
     /// Returns the root directory, or `None` if there are no layers.
     pub fn root(&self) -> io::Result<Option<Node>> {
         let Some(top) = self.layers.first() else { return Ok(None) };
-        let (path, meta) = (PathBuf::from("/"), fs::symlink_metadata(top)?);
-        Ok(Some(Node { path, meta, host_paths: self.layers.clone() }))
+        let meta = fs::symlink_metadata(top)?;
+        Ok(Some(Node { path: PathBuf::from("/"), meta, host_paths: self.layers.clone() }))
     }
 
-    /// Looks up `name` in a directory.
+    /// Looks up `name` in a directory by the rules of overlayfs: the topmost entry wins, and a
+    /// directory is merged with the directories below it.
     pub fn child(dir: &Node, name: &OsStr) -> io::Result<Option<Node>> {
         let mut merged: Option<Node> = None;
         for host_path in &dir.host_paths {
@@ -97,29 +116,27 @@ impl Tree {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 meta => meta?,
             };
+
             let is_whiteout = meta.file_type().is_char_device() && meta.rdev() == 0;
+            if is_whiteout {
+                break;
+            }
+
+            let hides_lower_layers = !meta.is_dir() || is_opaque(&host_path);
             match &mut merged {
-                None if is_whiteout => return Ok(None),
                 None => {
-                    let (path, is_dir) = (dir.path.join(name), meta.is_dir());
-                    let hides_lower_layers = !is_dir || is_opaque(&host_path);
-                    let node = Node { path, meta, host_paths: vec![host_path] };
-                    if hides_lower_layers {
-                        return Ok(Some(node));
-                    }
-                    merged = Some(node);
+                    merged =
+                        Some(Node { path: dir.path.join(name), meta, host_paths: vec![host_path] })
                 }
+                Some(node) if meta.is_dir() => node.host_paths.push(host_path),
                 // A directory hides non-directory entries in lower layers.
-                Some(_) if is_whiteout || !meta.is_dir() => break,
-                Some(node) => {
-                    let hides_lower_layers = is_opaque(&host_path);
-                    node.host_paths.push(host_path);
-                    if hides_lower_layers {
-                        break;
-                    }
-                }
+                Some(_) => {}
+            }
+            if hides_lower_layers {
+                break;
             }
         }
+
         Ok(merged)
     }
 
@@ -131,6 +148,7 @@ impl Tree {
                 names.insert(entry?.file_name());
             }
         }
+
         let mut children = BTreeMap::new();
         for name in names {
             if let Some(child) = Self::child(dir, &name)? {
@@ -147,55 +165,50 @@ impl Tree {
         let mut resolution =
             Resolution { resolved: self.root()?.into_iter().collect(), missing: Vec::new() };
         let mut symlinks_followed = 0;
+
         while let Some(name) = pending.pop() {
             if name == ".." {
-                if resolution.missing.pop().is_none() && resolution.resolved.len() > 1 {
-                    resolution.resolved.pop();
-                }
+                resolution.pop();
                 continue;
             }
-            let child = match resolution.resolved.last() {
-                Some(dir) if resolution.missing.is_empty() => {
-                    if !dir.is_dir() {
-                        let message = format!("{} is not a directory", dir.path.display());
-                        return Err(io::Error::new(ErrorKind::NotADirectory, message));
-                    }
-                    Self::child(dir, &name)?
-                }
-                _ => None,
-            };
-            let Some(child) = child else {
+
+            let Some(child) = resolution.child(&name)? else {
                 resolution.missing.push(name);
                 continue;
             };
+
             if !child.meta.is_symlink() || (pending.is_empty() && !follow_last) {
                 resolution.resolved.push(child);
                 continue;
             }
+
             symlinks_followed += 1;
             if symlinks_followed > MAX_SYMLINKS {
                 let message = format!("too many levels of symbolic links in {}", path.display());
                 return Err(io::Error::other(message));
             }
+
             let target = fs::read_link(child.host_path())?;
             if target.is_absolute() {
                 resolution.resolved.truncate(1);
             }
             pending.extend(reversed_components(&target));
         }
+
         Ok(resolution)
     }
 }
 
 /// Returns the path's components in reverse order.
 fn reversed_components(path: &Path) -> Vec<OsString> {
-    let name = |part: Component<'_>| match part {
-        Component::Normal(name) => Some(name.to_owned()),
-        Component::ParentDir => Some("..".into()),
-        _ => None,
-    };
-    let mut names: Vec<OsString> = path.components().filter_map(name).collect();
-    names.reverse();
+    let mut names = Vec::new();
+    for component in path.components().rev() {
+        match component {
+            Component::Normal(name) => names.push(name.to_owned()),
+            Component::ParentDir => names.push("..".into()),
+            _ => {}
+        }
+    }
     names
 }
 

@@ -69,7 +69,9 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
     let mut root = LayerRoot::open(dest)?;
     let mut space_check = SpaceCheck::new(dest);
     let mut dir_times = DirTimes::default();
-    let (mut entry_count, mut total_size) = (0, 0_u64);
+    let mut entry_count = 0;
+    let mut total_size = 0_u64;
+
     entries::for_each(reader, "layer archive", |entry| {
         entry_count += 1;
         // Implicitly created parent directories are included in the limit.
@@ -77,10 +79,12 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
             let subject = "number of layer entries".to_owned();
             return Err(ImageError::LimitExceeded { subject, limit: MAX_ENTRIES });
         }
+
         if entry.header().entry_type() == EntryType::XGlobalHeader {
             return Ok(());
         }
         let path = EntryPath::parse(&entry.path_bytes())?;
+
         // Include the holes in sparse files, because they are written as zeros.
         total_size = total_size.saturating_add(entry.size());
         if total_size > quota {
@@ -88,16 +92,20 @@ fn unpack_as(reader: impl Read, dest: &Path, quota: u64, kind: ArchiveKind) -> R
             return Err(ImageError::LimitExceeded { subject, limit: entries::MAX_UNPACKED_SIZE });
         }
         space_check.before_write(entry.size())?;
+
         let mut meta = read_metadata(entry, &path)?;
         if kind == (ArchiveKind::Files { preserve_owners: false }) {
-            (meta.uid, meta.gid) = (0, 0);
+            meta.uid = 0;
+            meta.gid = 0;
         }
+
         let is_whiteout = kind == ArchiveKind::Layer && apply_whiteout(&mut root, &path)?;
         if !is_whiteout && create_entry(&mut root, entry, &path, &meta)? {
             dir_times.record(path, meta.mtime)?;
         }
         Ok(())
     })?;
+
     // Set directory times last, because creating a file updates its parent's mtime.
     for (path, mtime) in dir_times.times.iter().rev() {
         root.set_dir_mtime(path, *mtime)?;
@@ -168,6 +176,7 @@ fn create_entry<R: Read>(
             )));
         }
     };
+
     root.create_special_file(path, meta, &special_file)?;
     Ok(false)
 }
@@ -181,37 +190,40 @@ fn link_target<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<Vec<u8
 
 fn device_numbers<R: Read>(entry: &Entry<'_, R>, path: &EntryPath) -> Result<(u32, u32)> {
     let header = entry.header();
-    let number = |n: std::io::Result<Option<u32>>| n.ok().flatten();
-    let numbers = number(header.device_major()).zip(number(header.device_minor()));
-    match numbers {
-        // Overlayfs uses this device number for whiteouts.
-        Some((0, 0)) => Err(path.unsafe_entry_error("device 0:0 is reserved for whiteouts")),
-        Some(numbers) => Ok(numbers),
-        None => Err(path.unsafe_entry_error("invalid device number")),
+    let (Ok(Some(major)), Ok(Some(minor))) = (header.device_major(), header.device_minor()) else {
+        return Err(path.unsafe_entry_error("invalid device number"));
+    };
+
+    // Overlayfs uses this device number for whiteouts.
+    if major == 0 && minor == 0 {
+        return Err(path.unsafe_entry_error("device 0:0 is reserved for whiteouts"));
     }
+    Ok((major, minor))
 }
 
 /// Reads the owner, mode, mtime and extended attributes. PAX values override the ustar header.
 fn read_metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<Meta> {
     let malformed = |e: std::io::Error| ImageError::Invalid(format!("layer entry \"{path}\": {e}"));
     let header = entry.header();
-    let id = |id: u64| {
-        u32::try_from(id).map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
-    };
+
     let mut meta = Meta {
         mode: header.mode().map_err(malformed)? & 0o7777,
-        uid: id(header.uid().map_err(malformed)?)?,
-        gid: id(header.gid().map_err(malformed)?)?,
+        uid: owner_id(header.uid().map_err(malformed)?, path)?,
+        gid: owner_id(header.gid().map_err(malformed)?, path)?,
         mtime: TimeSpec::new(header.mtime().map_err(malformed)?.cast_signed(), 0),
         xattrs: Vec::new(),
     };
     let header_size = header.entry_size().map_err(malformed)?;
+
     let Some(extensions) = entry.pax_extensions().map_err(malformed)? else {
         return Ok(meta);
     };
+
     for extension in extensions {
         let extension = extension.map_err(malformed)?;
-        let (key, value) = (extension.key_bytes(), extension.value_bytes());
+        let key = extension.key_bytes();
+        let value = extension.value_bytes();
+
         if let Some(name) = key.strip_prefix(PAX_XATTR_PREFIX) {
             if is_allowed_xattr(name) {
                 meta.xattrs.push((name.to_vec(), value.to_vec()));
@@ -228,6 +240,10 @@ fn read_metadata<R: Read>(entry: &mut Entry<'_, R>, path: &EntryPath) -> Result<
         }
     }
     Ok(meta)
+}
+
+fn owner_id(id: u64, path: &EntryPath) -> Result<u32> {
+    u32::try_from(id).map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
 }
 
 /// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract different entries.
@@ -254,12 +270,19 @@ fn parse_pax_time(value: &[u8]) -> Option<TimeSpec> {
     let text = std::str::from_utf8(value).ok()?;
     let (integer, fraction) = text.split_once('.').unwrap_or((text, ""));
     let seconds: i64 = integer.parse().ok()?;
-    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    let nanos: i64 = digits.parse().ok().filter(|_| !digits.starts_with(['-', '+']))?;
-    match (text.starts_with('-'), nanos) {
-        (true, 1..) => Some(TimeSpec::new(seconds.checked_sub(1)?, 1_000_000_000 - nanos)),
-        _ => Some(TimeSpec::new(seconds, nanos)),
+
+    // Pad or truncate the fraction to nanoseconds. `parse` would accept a sign.
+    if fraction.starts_with(['-', '+']) {
+        return None;
     }
+    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
+    let nanos: i64 = digits.parse().ok()?;
+
+    // The nanoseconds of a `timespec` are never negative: -1.25 is -2 plus 0.75.
+    if text.starts_with('-') && nanos > 0 {
+        return Some(TimeSpec::new(seconds.checked_sub(1)?, 1_000_000_000 - nanos));
+    }
+    Some(TimeSpec::new(seconds, nanos))
 }
 
 /// Adds the operation and entry path to a system call error.

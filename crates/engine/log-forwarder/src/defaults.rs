@@ -30,12 +30,14 @@ impl DefaultDriver {
         if config.driver.is_empty() {
             self.driver.name().clone_into(&mut config.driver);
         }
+
         let driver = Driver::parse(&config.driver)?;
         for (key, value) in &self.options {
             if driver == self.driver || key.starts_with(CACHE_PREFIX) {
                 config.options.entry(key.clone()).or_insert_with(|| value.clone());
             }
         }
+
         let Config { max_size, max_files, .. } = Config::parse(driver, &config.options)?;
         let defaults = match driver {
             Driver::None => LogLimits { max_size: 0, max_files: 1 },

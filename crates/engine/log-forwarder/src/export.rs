@@ -61,6 +61,7 @@ impl Export {
             let _ = fs::remove_file(path);
             return Self::Disabled;
         };
+
         let stored = fs::read_to_string(&path).ok().and_then(|text| text.parse().ok());
         let start = stored.unwrap_or_else(|| {
             let now = unix_nanos(SystemTime::now()).unsigned_abs();
@@ -69,6 +70,7 @@ impl Export {
             }
             now
         });
+
         let batches = Arc::new(Semaphore::new(MAX_CONCURRENT_BATCHES));
         let endpoint = Mutex::default();
         Self::Enabled(Arc::new(Exporter { setting, node_id, start, batches, endpoint }))

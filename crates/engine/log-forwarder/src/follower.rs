@@ -55,7 +55,10 @@ pub struct Follower {
     delivery: Delivery,
     stats: Stats,
     checkpoint: Checkpoint,
-    stored: (Checkpoint, Instant),
+    /// The checkpoint on disk.
+    stored_checkpoint: Checkpoint,
+    /// Time of the last attempt to store a checkpoint.
+    stored_at: Instant,
     /// A cursor at the checkpoint's position, if one is open.
     cursor: Option<Cursor>,
     sink: Option<Sink>,
@@ -78,6 +81,7 @@ impl Follower {
         let checkpoint = spawn_blocking(move || log.load_checkpoint(name, since)).await;
         let start = Checkpoint { position: Position::START, accounted: 0, since };
         let checkpoint = checkpoint.unwrap_or(start);
+
         Self {
             name,
             source,
@@ -85,7 +89,8 @@ impl Follower {
             delivery,
             stats,
             checkpoint,
-            stored: (checkpoint, Instant::now()),
+            stored_checkpoint: checkpoint,
+            stored_at: Instant::now(),
             cursor: None,
             sink: None,
             unconfirmed: Unconfirmed::default(),
@@ -100,6 +105,7 @@ impl Follower {
             () = self.follow() => true,
             () = stop => false,
         };
+
         self.store_checkpoint().await;
         self.stats.update(self.name, |stats| stats.failures.remove(&self.source.id));
         is_complete
@@ -113,12 +119,14 @@ impl Follower {
             if phase == LogPhase::Expired {
                 return self.count_undelivered().await;
             }
+
             let attempt_start = Instant::now();
             let result = match self.forward_batch().await {
                 Ok(Progress::Behind) => Ok(()),
                 Ok(progress) if phase == LogPhase::Running => {
                     self.wait(progress, &mut phases).await
                 }
+                // The log is complete: wait for the container to be started again or removed.
                 Ok(_) => match self.disconnect().await {
                     Ok(()) if phase == LogPhase::Removed => return,
                     // The source holds the sender, so the channel cannot close.
@@ -127,12 +135,14 @@ impl Follower {
                 },
                 Err(error) => Err(error),
             };
+
             match result {
                 Ok(()) if self.sink.as_ref().is_some_and(Sink::is_healthy) => self.mark_healthy(),
                 Ok(()) => {}
                 Err(error) => self.recover(&error, attempt_start).await,
             }
-            if self.stored.1.elapsed() >= CHECKPOINT_INTERVAL {
+
+            if self.stored_at.elapsed() >= CHECKPOINT_INTERVAL {
                 self.store_checkpoint().await;
             }
         }
@@ -144,13 +154,17 @@ impl Follower {
         let is_retry = self.sink.is_none() && !self.backoff.is_zero();
         let limit = if is_retry { RETRY_BATCH_SIZE } else { MAX_BATCH_SIZE };
         let size = self.delivery.batch_size.unwrap_or(limit).min(limit);
+
         let source = self.source.clone();
-        let read = move || source.read(&mut cursor, size).map(|batch| (cursor, batch));
-        let (cursor, mut batch) = spawn_blocking(read).await??;
+        let read =
+            spawn_blocking(move || source.read(&mut cursor, size).map(|batch| (cursor, batch)));
+        let (cursor, mut batch) = read.await??;
+
         let first = cursor.position().record.saturating_sub(batch.lines.len() as u64);
         let deleted = first.saturating_sub(self.checkpoint.accounted);
         self.stats.count_dropped(self.name, DropReason::Rotation, deleted);
         self.checkpoint.accounted += deleted;
+
         batch.lines.retain(|line| line.time >= self.checkpoint.since);
         Ok((cursor, batch))
     }
@@ -167,6 +181,7 @@ impl Follower {
             Target::Driver(_) => None,
         };
         let (cursor, Batch { lines, has_more }) = self.read_batch().await?;
+
         let count = lines.len() as u64;
         if count > 0 {
             match self.send(lines).await {
@@ -177,6 +192,7 @@ impl Follower {
                 Err(error) => return Err(error),
             }
         }
+
         self.advance(cursor);
         Ok(match (has_more, count) {
             (true, _) => Progress::Behind,
@@ -186,16 +202,21 @@ impl Follower {
     }
 
     async fn send(&mut self, lines: Vec<LogLine>) -> Result<Sink, DeliveryError> {
-        let (sink, target, origin) = (self.sink.take(), self.target.clone(), self.source.origin());
+        let sink = self.sink.take();
+        let target = self.target.clone();
+        let origin = self.source.origin();
+
         // Reconnecting would send the socket buffers again, so a slow receiver would never get any further.
         let may_block = self.delivery.timeout.is_none()
             && sink.as_ref().is_some_and(|sink| !sink.is_confirmed());
+
         let mut send = pin!(async move {
             match sink {
                 Some(sink) => sink.send(lines).await,
                 None => Sink::open(target, origin).await?.send(lines).await,
             }
         });
+
         loop {
             let error =
                 match timeout(self.delivery.timeout.unwrap_or(SEND_TIMEOUT), &mut send).await {
@@ -229,6 +250,7 @@ impl Follower {
             }
             _ => self.delivery.batch_wait.unwrap_or(MIN_POLL_INTERVAL).min(MAX_DELAY),
         };
+
         let sink = &mut self.sink;
         let failure = async move {
             match sink {
@@ -248,7 +270,9 @@ impl Follower {
         if let Some(sink) = self.sink.take() {
             sink.close().await?;
         }
-        (self.cursor, self.unconfirmed) = (None, Unconfirmed::default());
+
+        self.cursor = None;
+        self.unconfirmed = Unconfirmed::default();
         self.poll_interval = MIN_POLL_INTERVAL;
         self.mark_healthy();
         self.store_checkpoint().await;
@@ -267,11 +291,15 @@ impl Follower {
         let window = if is_closed { CLOSE_WINDOW } else { FAILURE_WINDOW };
         let was_connected = self.sink.take().is_some();
         match self.unconfirmed.take(attempt_start, window) {
-            Some(position) => (self.checkpoint.position, self.cursor) = (position, None),
+            Some(position) => {
+                self.checkpoint.position = position;
+                self.cursor = None;
+            }
             // Receivers close idle connections.
             None if is_closed && was_connected => return,
             None => {}
         }
+
         self.report(error);
         self.store_checkpoint().await;
         sleep(self.backoff).await;
@@ -279,15 +307,18 @@ impl Follower {
 
     /// Records a failure and increases the retry delay.
     fn report(&mut self, error: &DeliveryError) {
-        let (id, message) = (&self.source.id, error.to_string());
+        let message = error.to_string();
         if self.backoff.is_zero() {
-            let (container, driver) = (self.source.origin().name.clone(), self.name);
+            let container = self.source.origin().name.clone();
+            let driver = self.name;
             tracing::warn!(container, driver, error = message, "failed to forward logs; retrying");
         }
+
         self.stats.update(self.name, |stats| {
             stats.errors += 1;
-            stats.failures.insert(id.clone(), message);
+            stats.failures.insert(self.source.id.clone(), message);
         });
+
         let min = self.delivery.min_backoff.unwrap_or_default().clamp(MIN_BACKOFF, MAX_DELAY);
         let max = self.delivery.max_backoff.unwrap_or(MAX_BACKOFF).clamp(min, MAX_DELAY);
         self.backoff = Backoff::new(min, max).after(self.backoff);
@@ -304,13 +335,19 @@ impl Follower {
     }
 
     async fn store_checkpoint(&mut self) {
-        let (source, name, checkpoint) = (self.source.clone(), self.name, self.checkpoint);
-        if checkpoint == self.stored.0 {
+        let checkpoint = self.checkpoint;
+        if checkpoint == self.stored_checkpoint {
             return;
         }
+
+        let source = self.source.clone();
+        let name = self.name;
         let result = spawn_blocking(move || source.store_checkpoint(name, &checkpoint)).await;
+
         // After a failure, such as a full disk, the next interval tries again.
-        let stored = if matches!(result, Ok(Ok(()))) { checkpoint } else { self.stored.0 };
-        self.stored = (stored, Instant::now());
+        if matches!(result, Ok(Ok(()))) {
+            self.stored_checkpoint = checkpoint;
+        }
+        self.stored_at = Instant::now();
     }
 }

@@ -1,6 +1,7 @@
 //! Starts followers for the containers of a node, and implements the engine's interface to log drivers.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::error::Error;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -96,6 +97,7 @@ impl LogForwarder {
             };
             forwarder.resume_retained().map(|()| Arc::new(forwarder))
         });
+
         let forwarder = forwarder.await??;
         engine.set_log_drivers(forwarder.clone());
         Ok(forwarder)
@@ -103,9 +105,12 @@ impl LogForwarder {
 
     /// Follows the engine's containers until canceled, then waits for the followers to store their positions.
     pub async fn run(self: Arc<Self>, engine: Engine) -> Result<(), JoinError> {
-        let (mut events, mut exports) = (engine.subscribe_events(), self.shared.export.subscribe());
+        let mut events = engine.subscribe_events();
+        let mut exports = self.shared.export.subscribe();
         exports.mark_changed();
+
         loop {
+            // `None` requests a scan of all containers, as at the start.
             let event = tokio::select! {
                 () = self.shared.cancel.cancelled() => break,
                 _ = exports.changed() => None,
@@ -116,13 +121,16 @@ impl LogForwarder {
                     Err(RecvError::Closed) => break,
                 },
             };
-            let (forwarder, engine) = (self.clone(), engine.clone());
+
+            let forwarder = self.clone();
+            let engine = engine.clone();
             spawn_blocking(move || match event {
                 Some(event) => forwarder.handle_event(&engine, &event),
                 None => forwarder.track_all(&engine),
             })
             .await?;
         }
+
         self.tasks.close();
         self.tasks.wait().await;
         Ok(())
@@ -170,16 +178,20 @@ impl LogForwarder {
 
     fn handle_event(&self, engine: &Engine, event: &ContainerEvent) {
         let Some(phase) = phase_after(event) else { return };
+
         let source = match engine.inspect(&event.id) {
             Ok(container) => self.track(&container),
             // The removal has already handed over the log.
             Err(_) => self.shared.sources.lock().by_id.get(&event.id).cloned(),
         };
-        source.inspect(|source| source.set_phase(phase));
+        if let Some(source) = source {
+            source.set_phase(phase);
+        }
     }
 
     fn track_all(&self, engine: &Engine) {
         let mut missing = self.shared.sources.lock().by_id.clone();
+
         for container in engine.list() {
             missing.remove(&container.id);
             let phase = match container.phase {
@@ -187,9 +199,14 @@ impl LogForwarder {
                 Phase::Created | Phase::Running => LogPhase::Running,
                 Phase::Exited(_) => LogPhase::Stopped,
             };
-            self.track(&container).inspect(|source| source.set_phase(phase));
+            if let Some(source) = self.track(&container) {
+                source.set_phase(phase);
+            }
         }
-        missing.values().for_each(|source| source.set_phase(LogPhase::Removed));
+
+        for source in missing.values() {
+            source.set_phase(LogPhase::Removed);
+        }
     }
 
     /// Starts to forward a container's log if it has a receiver, and updates the container's description.
@@ -199,9 +216,11 @@ impl LogForwarder {
         let is_needed = spec.log.max_size > 0
             && spec.owner != Owner::Plugin
             && (is_exported || destination(&spec.log_config).is_some());
+
         // The options were evaluated when the container was set up, so this does not fail.
         let origin =
-            is_needed.then(|| Origin::new(container, &self.config.hostname).ok()).flatten();
+            if is_needed { Origin::new(container, &self.config.hostname).ok() } else { None };
+
         let mut sources = self.shared.sources.lock();
         match (sources.by_id.get(&container.id).cloned(), origin) {
             (Some(source), Some(origin)) => {
@@ -238,14 +257,23 @@ impl LogForwarder {
         if sources.by_id.contains_key(&source.id) {
             sources.retained.push_back((source, size));
         }
-        let retained = &mut sources.retained;
-        // The newest log is kept whatever its size, because its receiver may be available.
-        while retained.len() > MAX_RETAINED_LOGS
-            || retained.len() > 1
-                && retained.iter().map(|log| log.1).sum::<u64>() > MAX_RETAINED_BYTES
+
+        while sources.exceeds_retention_limits()
+            && let Some((oldest, _)) = sources.retained.pop_front()
         {
-            retained.pop_front().inspect(|(oldest, _)| oldest.set_phase(LogPhase::Expired));
+            oldest.set_phase(LogPhase::Expired);
         }
+    }
+}
+
+impl Sources {
+    fn exceeds_retention_limits(&self) -> bool {
+        // The newest log is kept whatever its size, because its receiver may be available.
+        if self.retained.len() <= 1 {
+            return false;
+        }
+        self.retained.len() > MAX_RETAINED_LOGS
+            || self.retained.iter().map(|(_, size)| size).sum::<u64>() > MAX_RETAINED_BYTES
     }
 }
 
@@ -264,6 +292,7 @@ impl Shared {
         if tokio::join!(self.follow_driver(source), self.follow_export(source)) != (true, true) {
             return;
         }
+
         let log = source.clone();
         if let Ok(Err(error)) = spawn_blocking(move || log.delete()).await {
             tracing::warn!(container = source.id, %error, "failed to delete forwarded log");
@@ -282,11 +311,14 @@ impl Shared {
 
     /// Returns `false` if canceled.
     async fn follow_export(&self, source: &Arc<Source>) -> bool {
-        let (mut exports, mut phases) = (self.export.subscribe(), source.phase.subscribe());
+        let mut exports = self.export.subscribe();
+        let mut phases = source.phase.subscribe();
+
+        // Each iteration lasts until the setting changes.
         while !self.cancel.is_cancelled() {
             let export = exports.borrow_and_update().clone();
             let stop = self.cancel.run_until_cancelled(exports.changed()).map(drop);
-            let last = if export.matches(None) { LogPhase::Removed } else { LogPhase::Expired };
+
             let is_complete = if let Export::Enabled(exporter) = export {
                 let delivery =
                     Delivery { batch_wait: Some(EXPORT_BATCH_WAIT), ..Delivery::default() };
@@ -295,8 +327,11 @@ impl Shared {
                     Follower::open(EXPORT_NAME, source.clone(), target, self.stats.clone());
                 Box::pin(follower.await.run(stop)).await
             } else {
+                // While the setting is pending, the log of a removed container may still be needed.
+                let last_phase =
+                    if export.matches(None) { LogPhase::Removed } else { LogPhase::Expired };
                 tokio::select! {
-                    () = phases.wait_for(|phase| *phase >= last).map(drop) => true,
+                    () = phases.wait_for(|phase| *phase >= last_phase).map(drop) => true,
                     () = stop => false,
                 }
             };
@@ -309,23 +344,30 @@ impl Shared {
 }
 
 impl LogDrivers for LogForwarder {
-    fn configure(&self, spec: &mut ContainerSpec) -> Result<(), String> {
+    fn configure(&self, spec: &mut ContainerSpec) -> Result<(), Box<dyn Error + Send + Sync>> {
         let config = &mut spec.log_config;
         if spec.owner == Owner::Task
             && config.driver.is_empty()
             && config.options.is_empty()
             && let Some(LogDriver { name, options }) = self.task_default.lock().clone()
         {
-            (config.driver, config.options) = (name, options);
+            config.driver = name;
+            config.options = options;
         }
-        spec.log = self.config.default_driver.apply(config).map_err(|error| error.to_string())?;
+
+        spec.log = self.config.default_driver.apply(config)?;
         Ok(())
     }
 
-    fn attributes(&self, container: &ContainerState) -> Result<BTreeMap<String, String>, String> {
+    fn attributes(
+        &self,
+        container: &ContainerState,
+    ) -> Result<BTreeMap<String, String>, Box<dyn Error + Send + Sync>> {
         let hostname = &self.config.hostname;
         let mut attributes = Origin::new(container, hostname)?.log.attributes;
-        attributes.extend(options::tag(container, hostname)?.map(|tag| ("tag".to_owned(), tag)));
+        if let Some(tag) = options::tag(container, hostname)? {
+            attributes.insert("tag".to_owned(), tag);
+        }
         Ok(attributes)
     }
 

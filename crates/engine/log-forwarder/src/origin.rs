@@ -9,7 +9,7 @@ use swarm_engine::{ContainerState, LogConfig};
 use swarm_spec::log_driver::destination::{Delivery, Destination};
 use swarm_spec::log_driver::{Config, Driver};
 
-use crate::options::{self, short_id};
+use crate::options::{self, OptionError, short_id};
 
 /// Maximum size of the command in bytes. GELF repeats it in every message.
 const MAX_COMMAND_SIZE: usize = 1024;
@@ -50,16 +50,18 @@ pub struct TaskOrigin {
 
 impl Origin {
     /// Describes a container. Fails if its log options cannot be evaluated.
-    pub fn new(container: &ContainerState, hostname: &str) -> Result<Self, String> {
+    pub fn new(container: &ContainerState, hostname: &str) -> Result<Self, OptionError> {
         let spec = container.spec();
         let mut command = container.plan().args.join(" ");
         command.truncate(command.floor_char_boundary(MAX_COMMAND_SIZE));
+
         let mut external_labels = BTreeMap::new();
         if let Some((_, Destination::Loki(loki), _)) = destination(&spec.log_config) {
             for (name, template) in loki.external_labels {
                 external_labels.insert(name, options::expand(&template, container, hostname)?);
             }
         }
+
         let tag = options::tag(container, hostname)?;
         let attributes = options::extra_attributes(container)?;
         Ok(Self {

@@ -54,6 +54,7 @@ struct Fragment {
 /// Numbers the fragments of split lines, so that a receiver can join them.
 #[derive(Default)]
 struct Fragments {
+    /// The last fragment of an unfinished line on stdout and on stderr.
     previous: [Option<Fragment>; 2],
 }
 

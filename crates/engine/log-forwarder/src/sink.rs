@@ -90,10 +90,15 @@ impl Sink {
 
     /// Sends `lines`. The sink is consumed unless this succeeds, because part of a message may have been written.
     pub async fn send(mut self, lines: Vec<LogLine>) -> Result<Self, DeliveryError> {
-        let encode = move || self.encoder.encode(&lines).map(|payload| (self, payload));
-        let (mut sink, payload) = spawn_blocking(encode).await??;
+        let encoded =
+            spawn_blocking(move || self.encoder.encode(&lines).map(|payload| (self, payload)));
+        let (mut sink, payload) = encoded.await??;
+
         sink.is_confirmed = match &mut sink.transport {
-            Transport::Http(endpoint) => endpoint.post(payload.data).await.map(|()| true)?,
+            Transport::Http(endpoint) => {
+                endpoint.post(payload.data).await?;
+                true
+            }
             Transport::Socket(socket) => {
                 socket.send(&payload).await?;
                 payload.acknowledgment.is_some() || matches!(socket, Socket::Unixgram(_))

@@ -46,7 +46,8 @@ impl Socket {
             Address::Udp(host, port) => Self::Udp(connect_udp(host, *port).await?),
             Address::Tcp(host, port) => Self::Stream(Box::new(connect_tcp(host, *port).await?)),
             Address::Tls(host, port, settings) => {
-                let (stream, settings) = (connect_tcp(host, *port).await?, settings.clone());
+                let stream = connect_tcp(host, *port).await?;
+                let settings = settings.clone();
                 let tls = spawn_blocking(move || tls::load(&settings)).await??;
                 let config = tls.client_config().await?;
                 let name = ServerName::try_from(host.clone()).map_err(io::Error::other)?;
@@ -77,6 +78,7 @@ impl Socket {
         if let Some(error) = self.failure().now_or_never() {
             return Err(error);
         }
+
         match self {
             Self::Stream(stream) => {
                 stream.write_all(&payload.data).await?;
@@ -112,6 +114,7 @@ impl Socket {
                 }
             },
             Self::Udp(socket) => {
+                // An ICMP error becomes the socket's pending error. Without one, keep waiting.
                 let take_error =
                     || socket.take_error()?.ok_or_else(|| ErrorKind::WouldBlock.into());
                 let (Ok(error) | Err(error)) = socket.async_io(Interest::ERROR, take_error).await;
@@ -131,6 +134,7 @@ impl Socket {
             Self::Udp(_) => ICMP_TIMEOUT,
             Self::Unixgram(_) => return Ok(()),
         };
+
         match timeout(wait, self.failure()).await {
             Ok(DeliveryError::Closed) | Err(_) => Ok(()),
             Ok(error) => Err(error),
@@ -147,6 +151,7 @@ async fn connect_udp(host: &str, port: u16) -> io::Result<UdpSocket> {
     // Prefer IPv4, as Docker does. Connecting does not show which address has a listener.
     let address = lookup_host((host, port)).await?.min_by_key(|address| address.is_ipv6());
     let address = address.ok_or(ErrorKind::AddrNotAvailable)?;
+
     let local: IpAddr =
         if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((local, 0)).await?;

@@ -49,8 +49,12 @@ pub struct Source {
 
 impl Source {
     pub fn new(origin: Origin, dir: PathBuf, phase: LogPhase) -> Self {
-        let (id, phase) = (origin.id.clone(), watch::Sender::new(phase));
-        Self { id, phase, origin: Mutex::new(Arc::new(origin)), dir: Mutex::new(dir) }
+        Self {
+            id: origin.id.clone(),
+            phase: watch::Sender::new(phase),
+            origin: Mutex::new(Arc::new(origin)),
+            dir: Mutex::new(dir),
+        }
     }
 
     /// Loads a retained log.
@@ -81,8 +85,9 @@ impl Source {
     /// Returns the size of the log in bytes.
     pub fn size(&self) -> u64 {
         let dir = self.dir.lock();
-        let size = |segment: Segment| fs::metadata(segment.path(&dir)).map_or(0, |m| m.len());
-        Segment::list(&dir).into_iter().map(size).sum()
+        let files =
+            Segment::list(&dir).into_iter().flat_map(|segment| fs::metadata(segment.path(&dir)));
+        files.map(|metadata| metadata.len()).sum()
     }
 
     /// Moves the log into `parent`, so that it is not deleted with its container.
@@ -91,6 +96,7 @@ impl Source {
         let target = parent.join(&self.id);
         fs::rename(&*dir, &target)?;
         *dir = target;
+
         let origin = serde_json::to_vec(&*self.origin())?;
         swarm_disk::write_atomic_nosync(&dir.join(ORIGIN_FILE), 0o600, &origin)
     }
@@ -103,13 +109,16 @@ impl Source {
     pub fn load_checkpoint(&self, name: &str, since: u64) -> Checkpoint {
         let dir = self.dir.lock();
         let data = fs::read(checkpoint_path(&dir, name)).unwrap_or_default();
-        let stored = serde_json::from_slice::<Checkpoint>(&data).ok();
-        stored.filter(|stored| stored.since == since).unwrap_or_else(|| {
-            // Lines that were rotated before the follower had to send them do not count as dropped.
-            let is_older = self.origin().created_at < since;
-            let position = if is_older { Position::oldest(&dir) } else { Position::START };
-            Checkpoint { position, accounted: position.record, since }
-        })
+        if let Ok(stored) = serde_json::from_slice::<Checkpoint>(&data)
+            && stored.since == since
+        {
+            return stored;
+        }
+
+        // Lines that were rotated before the follower had to send them do not count as dropped.
+        let is_older = self.origin().created_at < since;
+        let position = if is_older { Position::oldest(&dir) } else { Position::START };
+        Checkpoint { position, accounted: position.record, since }
     }
 
     /// Stores a checkpoint. It is not synced, because losing it only causes lines to be sent again.

@@ -49,11 +49,12 @@ pub struct Stats(Arc<Mutex<BTreeMap<&'static str, DriverStats>>>);
 
 impl Stats {
     pub fn update<T>(&self, driver: &'static str, update: impl FnOnce(&mut DriverStats) -> T) -> T {
-        let new = || DriverStats {
+        let mut drivers = self.0.lock();
+        let stats = drivers.entry(driver).or_insert_with(|| DriverStats {
             dropped: DropReason::ALL.map(|reason| (reason.name(), 0)).into(),
             ..DriverStats::default()
-        };
-        update(self.0.lock().entry(driver).or_insert_with(new))
+        });
+        update(stats)
     }
 
     pub fn count_dropped(&self, driver: &'static str, reason: DropReason, lines: u64) {

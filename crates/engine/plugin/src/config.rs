@@ -4,10 +4,11 @@ use std::path::{Component, Path};
 
 use swarm_docker_types::plugin::{PluginConfig, PluginInterface};
 use swarm_docker_types::wire::decode::decode;
+use swarm_engine::profile::{UnknownCapability, resolve_capabilities};
 use swarm_image::excerpt;
 
-use crate::error::{PluginError, Result};
-use crate::spec::{self, SOCKET_DIR};
+use crate::error::Result;
+use crate::spec::{self, MountError, SOCKET_DIR};
 
 /// Maximum size of a config in bytes. Real configs have a few kilobytes.
 pub const MAX_SIZE: usize = 256 << 10;
@@ -16,69 +17,100 @@ const HTTP_PROTOCOL: &str = "moby.plugins.http/v1";
 /// As in Docker, every type except `host` results in a namespace with only a loopback interface.
 const NETWORK_TYPES: [&str; 5] = ["", "host", "bridge", "none", "null"];
 
-/// Parses a config. Keys are case-insensitive. Fails if it requires a feature that is not supported.
-pub fn parse(json: &[u8]) -> Result<PluginConfig> {
-    let parse_and_validate = || {
-        if json.len() > MAX_SIZE {
-            return Err(format!("config.json exceeds the limit of {MAX_SIZE} bytes"));
-        }
-        let value = serde_json::from_slice(json).map_err(|e| format!("config.json: {e}"))?;
-        let config = decode(value).map_err(|e| format!("config.json: {e}"))?;
-        validate(&config).map(|()| config)
-    };
-    parse_and_validate().map_err(PluginError::InvalidConfig)
+/// The reason why a plugin is rejected. Text from the config is truncated when it is displayed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("expected a file config.json and a directory rootfs")]
+    IncompleteArchive,
+    #[error("config.json exceeds the limit of {MAX_SIZE} bytes")]
+    TooLarge,
+    #[error("config.json: {0}")]
+    Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("unsupported interface types [{}]: expected {VOLUME_DRIVER}", excerpt(.0.join(", ")))]
+    InterfaceTypes(Vec<String>),
+    #[error("unsupported protocol scheme \"{}\": expected {HTTP_PROTOCOL}", excerpt(.0))]
+    ProtocolScheme(String),
+    #[error("invalid interface socket \"{}\": expected a file name", excerpt(.0))]
+    SocketName(String),
+    #[error("unsupported network type \"{}\": expected host, bridge or none", excerpt(.0))]
+    NetworkType(String),
+    #[error(transparent)]
+    Capability(#[from] UnknownCapability),
+    #[error("invalid environment variable name \"{}\"", excerpt(.0))]
+    VariableName(String),
+    #[error(
+        "invalid {field} \"{}\": expected an absolute path below / without \"..\"",
+        excerpt(.path)
+    )]
+    Path { field: &'static str, path: String },
+    #[error("propagatedMount {0} must not contain {SOCKET_DIR}")]
+    PropagatedSocketDir(String),
+    #[error(transparent)]
+    Mount(#[from] MountError),
 }
 
-fn validate(config: &PluginConfig) -> Result<(), String> {
+/// Parses a config. Keys are case-insensitive. Fails if it requires a feature that is not supported.
+pub fn parse(json: &[u8]) -> Result<PluginConfig> {
+    if json.len() > MAX_SIZE {
+        return Err(ConfigError::TooLarge.into());
+    }
+
+    let value =
+        serde_json::from_slice(json).map_err(|error| ConfigError::Malformed(error.into()))?;
+    let config = decode(value).map_err(|error| ConfigError::Malformed(error.into()))?;
+    validate(&config)?;
+    Ok(config)
+}
+
+fn validate(config: &PluginConfig) -> Result<(), ConfigError> {
     validate_interface(&config.interface)?;
     if !NETWORK_TYPES.contains(&config.network.kind.as_str()) {
-        let kind = excerpt(&config.network.kind);
-        return Err(format!("unsupported network type \"{kind}\": expected host, bridge or none"));
+        return Err(ConfigError::NetworkType(config.network.kind.clone()));
     }
-    swarm_engine::profile::resolve_capabilities(&config.linux.capabilities, &[])?;
+    resolve_capabilities(&config.linux.capabilities, &[])?;
+
     for mount in &config.mounts {
         validate_path("mount destination", &mount.destination)?;
         spec::bind_options(mount)?;
     }
-    if let Some(variable) = config.env.iter().find(|v| v.name.is_empty() || v.name.contains('=')) {
-        return Err(format!("invalid environment variable name \"{}\"", excerpt(&variable.name)));
+    for variable in &config.env {
+        if variable.name.is_empty() || variable.name.contains('=') {
+            return Err(ConfigError::VariableName(variable.name.clone()));
+        }
     }
+
     let propagated = &config.propagated_mount;
     if propagated.is_empty() {
         return Ok(());
     }
     validate_path("propagatedMount", propagated)?;
     if Path::new(SOCKET_DIR).starts_with(propagated) {
-        return Err(format!("propagatedMount {propagated} must not contain {SOCKET_DIR}"));
+        return Err(ConfigError::PropagatedSocketDir(propagated.clone()));
     }
     Ok(())
 }
 
-fn validate_interface(interface: &PluginInterface) -> Result<(), String> {
+fn validate_interface(interface: &PluginInterface) -> Result<(), ConfigError> {
     let PluginInterface { protocol_scheme, socket, types } = interface;
     if types.is_empty() || types.iter().any(|kind| kind != VOLUME_DRIVER) {
-        let types = excerpt(types.join(", "));
-        return Err(format!("unsupported interface types [{types}]: expected {VOLUME_DRIVER}"));
+        return Err(ConfigError::InterfaceTypes(types.clone()));
     }
     if !protocol_scheme.is_empty() && protocol_scheme != HTTP_PROTOCOL {
-        let scheme = excerpt(protocol_scheme);
-        return Err(format!("unsupported protocol scheme \"{scheme}\": expected {HTTP_PROTOCOL}"));
+        return Err(ConfigError::ProtocolScheme(protocol_scheme.clone()));
     }
     if matches!(socket.as_str(), "" | "." | "..") || socket.contains(['/', '\0']) {
-        let socket = excerpt(socket);
-        return Err(format!("invalid interface socket \"{socket}\": expected a file name"));
+        return Err(ConfigError::SocketName(socket.clone()));
     }
     Ok(())
 }
 
 /// Fails unless `path` is absolute, is not the root directory and contains no `..`.
-pub fn validate_path(field: &str, path: &str) -> Result<(), String> {
+pub fn validate_path(field: &'static str, path: &str) -> Result<(), ConfigError> {
     let has_parent_dir = Path::new(path).components().any(|part| part == Component::ParentDir);
     if path.starts_with('/') && Path::new(path).parent().is_some() && !has_parent_dir {
         return Ok(());
     }
-    let path = excerpt(path);
-    Err(format!("invalid {field} \"{path}\": expected an absolute path below / without \"..\""))
+    Err(ConfigError::Path { field, path: path.to_owned() })
 }
 
 #[cfg(test)]

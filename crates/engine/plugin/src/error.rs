@@ -5,6 +5,9 @@ use std::io;
 use swarm_engine::EngineError;
 use swarm_image::ImageError;
 
+use crate::config::ConfigError;
+use crate::settings::SettingError;
+
 /// Error returned by plugin operations. Messages that Docker also returns contain Docker's text.
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
@@ -28,9 +31,9 @@ pub enum PluginError {
     #[error("incorrect privileges: the plugin requires {0}")]
     IncorrectPrivileges(String),
     #[error("invalid plugin: {0}")]
-    InvalidConfig(String),
-    #[error("{0}")]
-    InvalidSetting(String),
+    InvalidConfig(#[from] ConfigError),
+    #[error(transparent)]
+    InvalidSetting(#[from] SettingError),
     /// The plugin did not start or did not respond. `reason` includes its last output.
     #[error("failed to enable plugin {name}: {reason}")]
     Start { name: String, reason: String },

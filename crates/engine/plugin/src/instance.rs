@@ -48,6 +48,7 @@ impl Instance {
             "" => (PathBuf::from("/"), store.layer_dirs(record).pop().unwrap_or_default()),
             path => (PathBuf::from(path), store.propagated_dir(record)),
         };
+
         let endpoint =
             Endpoint { socket: store.socket_link(record), mount_prefix: Some(mount_prefix) };
         engine.plugins().register(&record.name, endpoint);
@@ -61,6 +62,7 @@ impl Instance {
             self.register();
             self.engine.plugins().activate(&self.record.name).await
         };
+
         let reason = tokio::select! {
             biased;
             status = self.engine.wait(&id) => format!("exited with code {}", status?.code),
@@ -68,7 +70,8 @@ impl Instance {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => {
-                    let (name, seconds) = (&self.record.config.interface.socket, limit.as_secs());
+                    let name = &self.record.config.interface.socket;
+                    let seconds = limit.as_secs();
                     format!("no response on socket {}/{name} within {seconds}s", spec::SOCKET_DIR)
                 }
             },
@@ -80,19 +83,23 @@ impl Instance {
     pub async fn supervise(self, cancel: CancellationToken) {
         let plugin = &self.record.name;
         let mut backoff = Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY).delays();
+
         loop {
             let started_at = Instant::now();
             // Starting is not interrupted, so that it leaves no incomplete container.
-            let started = match self.container().filter(|c| c.phase == Phase::Running) {
-                Some(container) => Ok(container.id),
-                None => self.start().await,
-            };
+            let started =
+                match self.container().filter(|container| container.phase == Phase::Running) {
+                    Some(container) => Ok(container.id),
+                    None => self.start().await,
+                };
+
             let monitor = async { self.monitor(&started?).await };
             match cancel.run_until_cancelled(monitor).await {
                 None => return,
                 Some(Ok(reason)) => tracing::warn!(plugin, reason, "restarting plugin"),
                 Some(Err(error)) => tracing::warn!(plugin, %error, "failed to start plugin"),
             }
+
             if started_at.elapsed() > MAX_RESTART_DELAY {
                 backoff.reset();
             }
@@ -115,6 +122,7 @@ impl Instance {
             }
             std::future::pending().await
         };
+
         let status = tokio::select! {
             status = self.engine.wait(id) => status,
             never = activate => never,
@@ -148,10 +156,11 @@ impl Instance {
 
     /// Replaces the container with a new one and starts it. Returns its ID.
     async fn start(&self) -> Result<String> {
-        let (spec, rootfs) =
-            spec::container(&self.record, &self.store).map_err(|e| self.start_error(e))?;
+        let (spec, rootfs) = spec::container(&self.record, &self.store)
+            .map_err(|error| self.start_error(error.to_string()))?;
         self.remove_container().await?;
         self.with_files("prepare the directories of", prepare_dirs).await?;
+
         let start = async {
             let id = self.engine.create_with_rootfs(spec, rootfs).await?.id;
             self.engine.start(&id).await.map(|()| id)
@@ -167,6 +176,7 @@ impl Instance {
                 let socket = store.socket_dir(record).join(&record.config.interface.socket);
                 socket::link(&socket, &store.socket_link(record))
             });
+
             if linked.await.is_ok()
                 && UnixStream::connect(self.store.socket_link(&self.record)).await.is_ok()
             {
@@ -180,7 +190,9 @@ impl Instance {
     async fn last_output(&self, id: &str) -> String {
         let options = LogOptions { tail: Some(OUTPUT_LINES as u64), ..LogOptions::default() };
         let Ok(lines) = self.engine.logs(id, options) else { return String::new() };
-        let (mut lines, mut output) = (lines.take(OUTPUT_LINES), String::new());
+
+        let mut lines = lines.take(OUTPUT_LINES);
+        let mut output = String::new();
         while let Some(Ok(line)) = lines.next().await {
             let text = String::from_utf8_lossy(&line.data[..line.data.len().min(MAX_LINE_LEN)]);
             output.push('\n');
@@ -199,7 +211,8 @@ impl Instance {
         action: &str,
         f: fn(&Store, &Record) -> io::Result<()>,
     ) -> Result<()> {
-        let (store, record) = (self.store.clone(), self.record.clone());
+        let store = self.store.clone();
+        let record = self.record.clone();
         let result = spawn_blocking(move || f(&store, &record)).await?;
         result.map_err(PluginError::io(format!("{action} plugin {}", self.record.name)))
     }
@@ -209,7 +222,10 @@ impl Instance {
 fn prepare_dirs(store: &Store, record: &Record) -> io::Result<()> {
     // Fails if the path exceeds the limit for sockets.
     std::os::unix::net::SocketAddr::from_pathname(store.socket_link(record))?;
-    let (uid, gid) = (Some(record.config.user.uid), Some(record.config.user.gid));
+
+    let uid = Some(record.config.user.uid);
+    let gid = Some(record.config.user.gid);
+
     let socket_dir = store.socket_dir(record);
     swarm_disk::remove_tree(&socket_dir)?;
     std::fs::create_dir(&socket_dir)?;
@@ -217,6 +233,7 @@ fn prepare_dirs(store: &Store, record: &Record) -> io::Result<()> {
     if record.config.propagated_mount.is_empty() {
         return Ok(());
     }
+
     let dir = store.propagated_dir(record);
     // An existing directory is not modified, because the plugin may have mounted another filesystem on it.
     if !dir.exists() {

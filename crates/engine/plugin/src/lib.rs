@@ -15,5 +15,8 @@ mod socket;
 mod spec;
 mod store;
 
+pub use config::ConfigError;
 pub use error::PluginError;
 pub use plugins::{Plugins, PullRequest, normalize_name};
+pub use settings::SettingError;
+pub use spec::MountError;

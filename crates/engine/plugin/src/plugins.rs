@@ -91,10 +91,12 @@ impl Plugins {
         run_dir: &Path,
         shutdown: CancellationToken,
     ) -> Result<Self> {
-        let (state_dir, run_dir) = (state_dir.to_owned(), run_dir.to_owned());
+        let state_dir = state_dir.to_owned();
+        let run_dir = run_dir.to_owned();
         let (store, records) = spawn_blocking(move || Store::open(&state_dir, &run_dir)).await??;
-        let (table, add_lock) = Default::default();
-        let plugins = Self { engine, store, table, add_lock, shutdown };
+        let plugins =
+            Self { engine, store, table: Arc::default(), add_lock: Arc::default(), shutdown };
+
         for record in records.into_iter().map(Arc::new) {
             let instance = plugins.instance(record.clone());
             if record.is_enabled {
@@ -123,14 +125,17 @@ impl Plugins {
         if record.is_enabled {
             return Err(PluginError::AlreadyEnabled(record.name.clone()));
         }
+
         let source = if record.reference.is_empty() { &record.name } else { &record.reference };
         self.admit(source, &record.digest, None).await?;
         plugin.stop().await?;
+
         let enable = async {
             plugin.instance.enable(timeout.unwrap_or(DEFAULT_START_TIMEOUT)).await?;
             self.save(Record { is_enabled: true, ..Record::clone(&record) }).await
         };
         let result = enable.await;
+
         match &result {
             Ok(record) => *plugin.task = Some(self.spawn_task(self.instance(record.clone()))),
             Err(_) => clean_up(&plugin.instance).await,
@@ -148,6 +153,7 @@ impl Plugins {
         if !force {
             self.ensure_unused(&record).await?;
         }
+
         let record = self.save(Record { is_enabled: false, ..Record::clone(&record) }).await?;
         plugin.stop().await?;
         Ok(record.to_plugin())
@@ -184,13 +190,17 @@ impl Plugins {
             self.ensure_unused(&record).await?;
             plugin.ensure_disabled("removing it")?;
         }
+
         if record.is_enabled {
             self.save(Record { is_enabled: false, ..Record::clone(&record) }).await?;
         }
         plugin.stop().await?;
-        let (store, removed) = (self.store.clone(), record.clone());
+
+        let store = self.store.clone();
+        let removed = record.clone();
         spawn_blocking(move || store.delete(&removed)).await??;
         self.table.lock().remove(&record.name);
+
         let dir = self.store.propagated_dir(&record);
         spawn_blocking(move || {
             if let Err(error) = propagated_mount::remove_if_empty(&dir) {
@@ -223,6 +233,7 @@ impl Plugins {
         if let Some(entry) = normalize_name(name).ok().and_then(|name| table.get(&name)) {
             return Ok(entry.clone());
         }
+
         let mut matches =
             table.values().filter(|e| !name.is_empty() && e.record.id.starts_with(name));
         match (matches.next(), matches.next()) {
@@ -245,6 +256,7 @@ impl Plugins {
         let store = self.store.clone();
         let record =
             spawn_blocking(move || store.save(&record).map(|()| Arc::new(record))).await??;
+
         self.table
             .lock()
             .entry(record.name.clone())

@@ -11,10 +11,15 @@ use crate::error::{PluginError, Result};
 pub fn required(config: &PluginConfig) -> Vec<PluginPrivilege> {
     let mut privileges = Vec::new();
     let mut add = |name: &str, description: &str, value: &[String]| {
-        let (name, description) = (name.to_owned(), description.to_owned());
-        privileges.push(PluginPrivilege { name, description, value: value.to_vec() });
+        privileges.push(PluginPrivilege {
+            name: name.to_owned(),
+            description: description.to_owned(),
+            value: value.to_vec(),
+        });
     };
-    let (linux, enabled) = (&config.linux, ["true".to_owned()]);
+    let linux = &config.linux;
+    let enabled = ["true".to_owned()];
+
     if !matches!(config.network.kind.as_str(), "" | "null" | "bridge") {
         let kind = std::slice::from_ref(&config.network.kind);
         add("network", "permissions to access a network", kind);
@@ -25,12 +30,14 @@ pub fn required(config: &PluginConfig) -> Vec<PluginPrivilege> {
     if config.pid_host {
         add("host pid namespace", "allow access to host pid namespace", &enabled);
     }
+
     for mount in config.mounts.iter().filter(|mount| mount.source.is_some()) {
         add("mount", "host path to mount", mount.source.as_slice());
     }
     for device in linux.devices.iter().filter(|device| device.path.is_some()) {
         add("device", "host device to access", device.path.as_slice());
     }
+
     if linux.allow_all_devices {
         add("allow-all-devices", "allow 'rwm' access to all devices", &enabled);
     }
@@ -48,6 +55,7 @@ pub fn verify(config: &PluginConfig, granted: &[PluginPrivilege]) -> Result<()> 
     if required == grants(granted) {
         return Ok(());
     }
+
     let list: Vec<String> =
         required.iter().map(|(name, value)| format!("{name}={value}")).collect();
     Err(PluginError::IncorrectPrivileges(format!("[{}]", excerpt(list.join(", ")))))

@@ -20,6 +20,7 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let dir = dir.canonicalize()?;
     let mounts = mounts_below(&dir)?;
+
     for mount in mounts.iter().rev().filter(|mount| mount.is_fuse && mount.path != dir) {
         match unmount(&mount.path, DETACH) {
             // The mount is hidden by another mount.
@@ -27,9 +28,11 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
+
     if !mounts.iter().any(|mount| mount.path == dir) {
         mount_bind(&dir, &dir)?;
     }
+
     // Leave the peer group of the parent mount, so that submounts exist only below this mount.
     mount_change(&dir, MountPropagationFlags::PRIVATE)?;
     Ok(mount_change(&dir, MountPropagationFlags::SHARED)?)
@@ -84,6 +87,7 @@ fn parse_mount(line: &[u8]) -> Option<Mount> {
         path.push(u8::from_str_radix(str::from_utf8(digits).ok()?, 8).ok()?);
         path.extend(rest);
     }
+
     let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
     let is_fuse = kind == b"fuse" || kind.starts_with(b"fuse.");
     Some(Mount { path: OsString::from_vec(path).into(), is_fuse })

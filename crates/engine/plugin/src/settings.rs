@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use swarm_docker_types::plugin::{PluginConfig, PluginSettings};
 use swarm_image::excerpt;
 
-use crate::error::{PluginError, Result};
+use crate::error::Result;
 
 /// Maximum size of a value in bytes. The kernel limits an argument or variable to 128 KiB.
 const MAX_VALUE_SIZE: usize = 64 << 10;
@@ -18,6 +18,21 @@ const PATH: &str = "path";
 
 /// The values set by the user, keyed by `NAME.FIELD`.
 pub type Overrides = BTreeMap<String, String>;
+
+/// The reason why an assignment is rejected. It never contains the value, which may be a secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingError {
+    #[error(
+        "\"{}\" is not settable: the plugin's settings are [{}]",
+        excerpt(.target),
+        excerpt(.settable.join(", "))
+    )]
+    NotSettable { target: String, settable: Vec<String> },
+    #[error("invalid value of {0}: expected at most {MAX_VALUE_SIZE} bytes without NUL characters")]
+    InvalidValue(String),
+    #[error("invalid {field} of {name}: expected an absolute path")]
+    RelativePath { name: String, field: &'static str },
+}
 
 /// Returns the name and field of every setting that the config allows to change.
 fn settable(config: &PluginConfig) -> Vec<(&str, &'static str)> {
@@ -35,30 +50,43 @@ fn key(name: &str, field: &str) -> String {
     format!("{name}.{field}")
 }
 
-/// Parses assignments of the form `NAME[.FIELD]=VALUE`. Errors never contain a value, which may be a secret.
+/// Parses assignments of the form `NAME[.FIELD]=VALUE`.
 pub fn parse(config: &PluginConfig, assignments: &[String]) -> Result<Overrides> {
     let settable = settable(config);
-    let parse_one = |assignment: &String| {
+
+    let mut overrides = Overrides::new();
+    for assignment in assignments {
         let (target, value) = assignment.split_once('=').unwrap_or((assignment, ""));
-        let is_target =
-            |(name, field): &&(&str, &str)| *name == target || key(name, field) == target;
-        let Some((name, field)) = settable.iter().find(is_target) else {
-            let names: Vec<&str> = settable.iter().map(|(name, _)| *name).collect();
-            let (target, names) = (excerpt(target), excerpt(names.join(", ")));
-            return Err(format!(
-                "\"{target}\" is not settable: the plugin's settings are [{names}]"
-            ));
-        };
-        if value.len() > MAX_VALUE_SIZE || value.contains('\0') {
-            let expected = format!("at most {MAX_VALUE_SIZE} bytes without NUL characters");
-            return Err(format!("invalid value of {name}: expected {expected}"));
+        let (name, field) = find_setting(&settable, target)?;
+        check_value(name, field, value)?;
+        overrides.insert(key(name, field), value.to_owned());
+    }
+    Ok(overrides)
+}
+
+/// Returns the name and the field that `target`, which is `NAME[.FIELD]`, refers to.
+fn find_setting<'a>(
+    settable: &[(&'a str, &'static str)],
+    target: &str,
+) -> Result<(&'a str, &'static str), SettingError> {
+    for &(name, field) in settable {
+        if name == target || key(name, field) == target {
+            return Ok((name, field));
         }
-        if *field != VALUE && !value.is_empty() && !value.starts_with('/') {
-            return Err(format!("invalid {field} of {name}: expected an absolute path"));
-        }
-        Ok((key(name, field), value.to_owned()))
-    };
-    assignments.iter().map(parse_one).collect::<Result<_, _>>().map_err(PluginError::InvalidSetting)
+    }
+
+    let settable = settable.iter().map(|(name, _)| (*name).to_owned()).collect();
+    Err(SettingError::NotSettable { target: target.to_owned(), settable })
+}
+
+fn check_value(name: &str, field: &'static str, value: &str) -> Result<(), SettingError> {
+    if value.len() > MAX_VALUE_SIZE || value.contains('\0') {
+        return Err(SettingError::InvalidValue(name.to_owned()));
+    }
+    if field != VALUE && !value.is_empty() && !value.starts_with('/') {
+        return Err(SettingError::RelativePath { name: name.to_owned(), field });
+    }
+    Ok(())
 }
 
 /// Removes the overrides that `config`, the config of another version of the plugin, does not allow.
@@ -69,23 +97,34 @@ pub fn retain_settable(config: &PluginConfig, overrides: &mut Overrides) {
 
 /// Returns the defaults of `config` with `overrides` applied.
 pub fn resolve(config: &PluginConfig, overrides: &Overrides) -> PluginSettings {
-    let get = |name: &str, field: &str| overrides.get(&key(name, field));
-    let env = config.env.iter().filter_map(|env| {
-        let value = get(&env.name, VALUE).or(env.value.as_ref())?;
-        Some(format!("{}={value}", env.name))
-    });
-    let args = match get(&config.args.name, VALUE) {
+    let mut env = Vec::new();
+    for variable in &config.env {
+        if let Some(value) = overrides.get(&key(&variable.name, VALUE)).or(variable.value.as_ref())
+        {
+            env.push(format!("{}={value}", variable.name));
+        }
+    }
+
+    let args = match overrides.get(&key(&config.args.name, VALUE)) {
         Some(line) => line.split_whitespace().map(str::to_owned).collect(),
         None => config.args.value.clone(),
     };
-    let (mut mounts, mut devices) = (config.mounts.clone(), config.linux.devices.clone());
+
+    let mut mounts = config.mounts.clone();
     for mount in &mut mounts {
-        mount.source = get(&mount.name, SOURCE).cloned().or(mount.source.take());
+        if let Some(source) = overrides.get(&key(&mount.name, SOURCE)) {
+            mount.source = Some(source.clone());
+        }
     }
+
+    let mut devices = config.linux.devices.clone();
     for device in &mut devices {
-        device.path = get(&device.name, PATH).cloned().or(device.path.take());
+        if let Some(path) = overrides.get(&key(&device.name, PATH)) {
+            device.path = Some(path.clone());
+        }
     }
-    PluginSettings { args, devices, env: env.collect(), mounts }
+
+    PluginSettings { args, devices, env, mounts }
 }
 
 #[cfg(test)]

@@ -13,12 +13,14 @@ use std::path::Path;
 pub fn link(socket: &Path, link: &Path) -> io::Result<()> {
     let unverified = link.with_extension("new");
     unlink(&unverified)?;
+
     // This does not follow a symlink.
     fs::hard_link(socket, &unverified)?;
     let result = match fs::symlink_metadata(&unverified)?.file_type().is_socket() {
         true => fs::rename(&unverified, link),
         false => Err(io::Error::new(ErrorKind::InvalidInput, "not a socket")),
     };
+
     // A rename has no effect if both names already refer to the same file.
     result.and(unlink(&unverified))
 }

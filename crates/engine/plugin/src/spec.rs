@@ -15,14 +15,26 @@ use crate::store::{Record, Store};
 pub const SOCKET_DIR: &str = "/run/docker/plugins";
 const HOSTS_FILE: &str = "/etc/hosts";
 const ALL_ACCESS: &str = "rwm";
-const PROPAGATIONS: [Propagation; 6] = [
-    Propagation::Rprivate,
-    Propagation::Private,
-    Propagation::Rslave,
-    Propagation::Slave,
-    Propagation::Rshared,
-    Propagation::Shared,
-];
+
+/// The reason why a mount of a plugin cannot be created.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error("the source of mount {} must be set to an absolute path", excerpt(.0))]
+    InvalidSource(String),
+    #[error(
+        "mount {} has unsupported type \"{}\": expected bind",
+        excerpt(.target),
+        excerpt(.kind)
+    )]
+    UnsupportedType { target: String, kind: String },
+    #[error(
+        "mount {} has unsupported option \"{}\": expected bind, rbind, ro, rw or a propagation \
+         mode",
+        excerpt(.target),
+        excerpt(.option)
+    )]
+    UnsupportedOption { target: String, option: String },
+}
 
 /// Options of a bind mount.
 #[derive(Default)]
@@ -34,9 +46,9 @@ pub struct BindOptions {
 
 impl BindOptions {
     fn into_mount(self, source: impl Into<PathBuf>, target: &str) -> Mount {
-        let (Self { read_only, recursive, propagation }, source) = (self, source.into());
+        let Self { read_only, recursive, propagation } = self;
         let recursive = recursive || propagation.is_shared();
-        let kind = MountKind::Bind { source, read_only, propagation, recursive };
+        let kind = MountKind::Bind { source: source.into(), read_only, propagation, recursive };
         Mount::new(target, kind)
     }
 }
@@ -48,14 +60,17 @@ pub fn container_name(record: &Record) -> String {
 
 /// Returns the spec and the root filesystem of the plugin's container. As in Docker, the plugin's changes to its root
 /// filesystem are permanent: its top layer is the container's writable layer.
-pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootfs), String> {
-    let (config, settings) = (&record.config, record.settings());
+pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootfs), MountError> {
+    let config = &record.config;
+    let settings = record.settings();
     let is_host_network = config.network.kind == "host";
+
     let mut mounts = vec![BindOptions::default().into_mount(store.socket_dir(record), SOCKET_DIR)];
     if !config.propagated_mount.is_empty() {
         let shared = BindOptions { propagation: Propagation::Rshared, ..BindOptions::default() };
         mounts.push(shared.into_mount(store.propagated_dir(record), &config.propagated_mount));
     }
+
     for mount in &settings.mounts {
         mounts.extend(bind_mount(mount)?);
     }
@@ -63,8 +78,17 @@ pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootf
         let read_only = BindOptions { read_only: true, ..BindOptions::default() };
         mounts.push(read_only.into_mount(HOSTS_FILE, HOSTS_FILE));
     }
-    let sharing = |is_host| if is_host { Sharing::Host } else { Sharing::Private };
-    let all_devices = DeviceRule { kind: 'a', major: None, minor: None, access: ALL_ACCESS.into() };
+
+    let mut device_rules = Vec::new();
+    if config.linux.allow_all_devices {
+        device_rules.push(DeviceRule {
+            kind: 'a',
+            major: None,
+            minor: None,
+            access: ALL_ACCESS.into(),
+        });
+    }
+
     let mut layers = store.layer_dirs(record);
     let spec = ContainerSpec {
         name: container_name(record),
@@ -78,9 +102,9 @@ pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootf
         network: if is_host_network { NetworkMode::Host } else { NetworkMode::None },
         cap_add: config.linux.capabilities.clone(),
         devices: settings.devices.iter().filter_map(device).collect(),
-        device_rules: config.linux.allow_all_devices.then_some(all_devices).into_iter().collect(),
-        pid: sharing(config.pid_host),
-        ipc: sharing(config.ipc_host),
+        device_rules,
+        pid: if config.pid_host { Sharing::Host } else { Sharing::Private },
+        ipc: if config.ipc_host { Sharing::Host } else { Sharing::Private },
         writable_layer: layers.pop(),
         ..ContainerSpec::default()
     };
@@ -90,45 +114,47 @@ pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootf
 /// Returns `None` if the path is not set, which denotes an optional device.
 fn device(device: &PluginDevice) -> Option<Device> {
     let path = device.path.as_ref().filter(|path| !path.is_empty())?;
-    let (access, file) = (ALL_ACCESS.to_owned(), DeviceFile::default());
-    Some(Device { source: path.into(), target: path.into(), access, file })
+    Some(Device {
+        source: path.into(),
+        target: path.into(),
+        access: ALL_ACCESS.to_owned(),
+        file: DeviceFile::default(),
+    })
 }
 
 /// Returns `None` if the source is empty, which denotes an optional mount.
-fn bind_mount(mount: &PluginMount) -> Result<Option<Mount>, String> {
+fn bind_mount(mount: &PluginMount) -> Result<Option<Mount>, MountError> {
     let target = &mount.destination;
     match mount.source.as_deref() {
         Some("") => Ok(None),
         Some(source) if source.starts_with('/') => {
             Ok(Some(bind_options(mount)?.into_mount(source, target)))
         }
-        _ => {
-            Err(format!("the source of mount {} must be set to an absolute path", excerpt(target)))
-        }
+        _ => Err(MountError::InvalidSource(target.clone())),
     }
 }
 
 /// Parses the type and options of a mount. Fails unless it is a bind mount.
-pub fn bind_options(mount: &PluginMount) -> Result<BindOptions, String> {
-    let target = excerpt(&mount.destination);
+pub fn bind_options(mount: &PluginMount) -> Result<BindOptions, MountError> {
+    let target = mount.destination.clone();
     let has_bind_option = mount.options.iter().any(|option| option == "bind" || option == "rbind");
     if mount.kind != "bind" && !has_bind_option {
-        let kind = excerpt(&mount.kind);
-        return Err(format!("mount {target} has unsupported type \"{kind}\": expected bind"));
+        return Err(MountError::UnsupportedType { target, kind: mount.kind.clone() });
     }
+
     let mut options = BindOptions::default();
-    for option in mount.options.iter().map(String::as_str) {
-        match (option, PROPAGATIONS.iter().find(|mode| mode.as_mount_option() == option)) {
-            ("bind" | "rbind", _) => options.recursive |= option == "rbind",
-            ("ro" | "rw", _) => options.read_only = option == "ro",
-            (_, Some(propagation)) => options.propagation = *propagation,
-            (_, None) => {
-                return Err(format!(
-                    "mount {target} has unsupported option \"{}\": expected bind, rbind, ro, rw \
-                     or a propagation mode",
-                    excerpt(option)
-                ));
-            }
+    for option in &mount.options {
+        match option.as_str() {
+            "bind" => {}
+            "rbind" => options.recursive = true,
+            "ro" => options.read_only = true,
+            "rw" => options.read_only = false,
+            other => match Propagation::from_mount_option(other) {
+                Some(propagation) => options.propagation = propagation,
+                None => {
+                    return Err(MountError::UnsupportedOption { target, option: option.clone() });
+                }
+            },
         }
     }
     Ok(options)

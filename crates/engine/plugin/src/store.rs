@@ -76,7 +76,9 @@ impl Store {
         for dir in dirs.iter().chain([&self.run_dir]) {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         }
-        let (mut records, mut is_complete) = (Vec::<Record>::new(), true);
+
+        let mut records: Vec<Record> = Vec::new();
+        let mut is_complete = true;
         for entry in fs::read_dir(self.root.join("records"))? {
             let path = entry?.path();
             if path.extension().is_none_or(|extension| extension != "json") {
@@ -90,6 +92,7 @@ impl Store {
                 }
             }
         }
+
         for entry in fs::read_dir(self.content_root())? {
             let path = entry?.path();
             // A corrupt record may refer to any directory.
@@ -102,14 +105,15 @@ impl Store {
 
     /// Writes a record, which is readable only by root because settings may be secrets.
     pub fn save(&self, record: &Record) -> Result<()> {
-        let write = || {
-            let json = serde_json::to_vec(record)?;
-            let path = self.record_path(record);
-            swarm_disk::with_reserved_space(&self.root, || {
-                swarm_disk::write_atomic(&path, 0o600, &json).map(drop)
-            })
-        };
-        write().map_err(PluginError::io(format!("save plugin {}", record.name)))
+        self.write_record(record).map_err(PluginError::io(format!("save plugin {}", record.name)))
+    }
+
+    fn write_record(&self, record: &Record) -> io::Result<()> {
+        let json = serde_json::to_vec(record)?;
+        let path = self.record_path(record);
+        swarm_disk::with_reserved_space(&self.root, || {
+            swarm_disk::write_atomic(&path, 0o600, &json).map(drop)
+        })
     }
 
     /// Deletes a record.

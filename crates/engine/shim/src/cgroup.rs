@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::statfs::{CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, statfs};
-use scope::Scope;
+use scope::{Scope, ScopeError};
 use subtree::SubtreeError;
 
 use crate::profile::device::Rule;
@@ -58,23 +58,30 @@ pub fn is_unified() -> bool {
 /// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1, or in a systemd scope,
 /// which the shim prepares.
 pub fn prepare_ancestors(cgroup: &str) -> Result<(), SubtreeError> {
-    if Scope::of(cgroup).is_some() {
+    if Scope::of(cgroup).is_some() || !is_unified() {
         return Ok(());
     }
-    let Some((parent, _)) = cgroup.rsplit_once('/').filter(|_| is_unified()) else { return Ok(()) };
-    subtree::prepare(Path::new(ROOT), &process_cgroup("self").unwrap_or_default(), parent)
+    let Some((parent, _)) = cgroup.rsplit_once('/') else { return Ok(()) };
+
+    let own_cgroup = process_cgroup("self").unwrap_or_default();
+    subtree::prepare(Path::new(ROOT), &own_cgroup, parent)
 }
 
 /// Returns the cgroup of the process that copies the files of a stopped container.
 pub fn file_helper_cgroup(cgroup: &str) -> String {
     const SUFFIX: &str = "-files";
-    Scope::of(cgroup)
-        .map_or_else(|| format!("{cgroup}{SUFFIX}"), |scope| scope.sibling_cgroup(SUFFIX))
+    match Scope::of(cgroup) {
+        Some(scope) => scope.sibling_cgroup(SUFFIX),
+        None => format!("{cgroup}{SUFFIX}"),
+    }
 }
 
 /// Moves the calling process into the systemd scope of `cgroup`, if it has one.
-pub fn enter_scope(cgroup: &str) -> Result<(), String> {
-    Scope::of(cgroup).map_or(Ok(()), |scope| scope.enter())
+pub fn enter_scope(cgroup: &str) -> Result<(), ScopeError> {
+    match Scope::of(cgroup) {
+        Some(scope) => scope.enter(),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether the host supports device restrictions. Always true on cgroup v2.
@@ -87,6 +94,7 @@ pub fn supports_swap_limit(cgroup: &str) -> bool {
     if is_unified() {
         return has_control_file(cgroup, "memory.swap.max");
     }
+
     let memory = Path::new(ROOT).join("memory");
     !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
 }
@@ -108,6 +116,7 @@ pub fn supports_io_weight() -> bool {
         return controllers
             .is_ok_and(|controllers| controllers.split_whitespace().any(|name| name == "io"));
     }
+
     let blkio = Path::new(ROOT).join("blkio");
     ["blkio.weight", "blkio.bfq.weight"].iter().any(|file| blkio.join(file).exists())
 }
@@ -123,6 +132,7 @@ fn has_control_file(cgroup: &str, file: &str) -> bool {
     let controller = file.split('.').next().unwrap_or_default();
     let Some(parent) = group.parent() else { return false };
     let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
+
     // The root cgroup does not have these control files.
     let is_supported = parent.join(file).exists() || parent == Path::new(ROOT);
     is_supported && enabled.split_whitespace().any(|name| name == controller)
@@ -153,6 +163,7 @@ fn mount_points() -> Vec<PathBuf> {
     if is_unified() {
         return vec![PathBuf::from(ROOT)];
     }
+
     let kinds = [CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
     let mut points = children(Path::new(ROOT));
     points.retain(|point| statfs(point).is_ok_and(|stat| kinds.contains(&stat.filesystem_type())));
@@ -168,13 +179,12 @@ pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
         // Moving the calling thread is immediate, whereas moving a process takes about 10 ms.
         let tasks_file = directory.join(TASKS_FILE);
         let file = if tasks_file.exists() { tasks_file } else { directory.join(PROCS_FILE) };
+
         match fs::write(file, "0") {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                let group = process_cgroup(&init_pid.to_string()).ok_or(error)?;
-                fs::write(
-                    Path::new(ROOT).join(group.trim_start_matches('/')).join(PROCS_FILE),
-                    "0",
-                )?;
+                let init_cgroup = process_cgroup(&init_pid.to_string()).ok_or(error)?;
+                let init_directory = Path::new(ROOT).join(init_cgroup.trim_start_matches('/'));
+                fs::write(init_directory.join(PROCS_FILE), "0")?;
             }
             other => other?,
         }
@@ -188,10 +198,9 @@ pub fn restrict_devices(cgroup: &str, allowed: &[Rule]) -> io::Result<()> {
     if is_unified() {
         return device::restrict_v2(&Path::new(ROOT).join(relative), allowed);
     }
-    match Path::new(ROOT).join("devices").join(relative) {
-        group if group.is_dir() => device::restrict_v1(&group, allowed),
-        _ => Ok(()),
-    }
+
+    let group = Path::new(ROOT).join("devices").join(relative);
+    if group.is_dir() { device::restrict_v1(&group, allowed) } else { Ok(()) }
 }
 
 /// Returns the number of container processes killed by the OOM killer.
@@ -224,11 +233,13 @@ fn kill_tree(directory: &Path) {
     if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;
     }
+
     let procs = fs::read_to_string(directory.join(PROCS_FILE)).unwrap_or_default();
     for pid in procs.lines().filter_map(|line| line.parse::<i32>().ok()).filter(|pid| *pid > 0) {
         // SAFETY: `kill` takes no pointers. Failure for an already exited process is harmless.
         unsafe { libc::kill(pid, libc::SIGKILL) };
     }
+
     for child in children(directory) {
         kill_tree(&child);
     }
@@ -236,7 +247,9 @@ fn kill_tree(directory: &Path) {
 
 /// Removes the container's cgroups, killing any remaining processes. Blocks for up to two seconds.
 pub fn remove(cgroup: &str) -> io::Result<()> {
-    let (deadline, mounts) = (Instant::now() + REMOVAL_TIMEOUT, mount_points());
+    let deadline = Instant::now() + REMOVAL_TIMEOUT;
+    let mounts = mount_points();
+
     loop {
         let mut last_error = None;
         for directory in directories_in(&mounts, cgroup) {
@@ -244,30 +257,34 @@ pub fn remove(cgroup: &str) -> io::Result<()> {
                 last_error = Some(error);
             }
         }
-        match last_error {
-            None => return Ok(()),
-            Some(error) if Instant::now() > deadline => return Err(error),
-            Some(_) => {
-                kill(cgroup);
-                std::thread::sleep(REMOVAL_RETRY_DELAY);
-            }
+
+        let Some(error) = last_error else { return Ok(()) };
+        if Instant::now() > deadline {
+            return Err(error);
         }
+
+        kill(cgroup);
+        std::thread::sleep(REMOVAL_RETRY_DELAY);
     }
 }
 
 /// Removes a cgroup and its descendants.
 fn remove_tree(directory: &Path) -> io::Result<()> {
-    match fs::remove_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(_) => {}
-        Ok(()) => return Ok(()),
+    // Try without listing the directory first, which suffices for a cgroup without children.
+    if remove_if_exists(directory).is_ok() {
+        return Ok(());
     }
+
     for child in children(directory) {
         remove_tree(&child)?;
     }
+    remove_if_exists(directory)
+}
+
+fn remove_if_exists(directory: &Path) -> io::Result<()> {
     match fs::remove_dir(directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
 }
 

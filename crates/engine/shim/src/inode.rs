@@ -24,6 +24,14 @@ pub struct Inode {
     metadata: Metadata,
 }
 
+/// A directory entry that [`Inode::walk`] has yet to visit.
+struct PendingEntry {
+    directory: Rc<Inode>,
+    name: OsString,
+    /// The path that is reported for the entry.
+    path: PathBuf,
+}
+
 impl Inode {
     /// Wraps an `O_PATH` file descriptor.
     pub fn new(descriptor: OwnedFd) -> io::Result<Self> {
@@ -54,6 +62,7 @@ impl Inode {
         if !self.metadata.is_file() {
             return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
         }
+
         match openat(CWD, descriptor_path(self), READ_FLAGS, Mode::empty()) {
             Ok(file) => Ok(file.into()),
             // The file itself exists, so callers must not treat this as a deleted file.
@@ -77,20 +86,32 @@ impl Inode {
         mut visit: impl FnMut(&Self, &Path) -> io::Result<bool>,
     ) -> io::Result<()> {
         let mut pending = Vec::new();
-        let mut enter = |inode: Self, name: PathBuf, pending: &mut Vec<_>| -> io::Result<()> {
-            if visit(&inode, &name)? && inode.metadata.is_dir() {
-                let entries = inode.entry_names()?;
-                let parent = Rc::new((inode, name));
-                pending.extend(entries.into_iter().rev().map(|entry| (parent.clone(), entry)));
+        if visit(&self, &name)? && self.metadata.is_dir() {
+            self.push_entries(&name, &mut pending)?;
+        }
+
+        while let Some(entry) = pending.pop() {
+            let flags = LOOKUP_FLAGS | OFlags::NOFOLLOW;
+            let inode = match openat(&*entry.directory, &entry.name, flags, Mode::empty()) {
+                Err(rustix::io::Errno::NOENT) => continue,
+                result => Self::new(result?)?,
+            };
+            if visit(&inode, &entry.path)? && inode.metadata.is_dir() {
+                inode.push_entries(&entry.path, &mut pending)?;
             }
-            Ok(())
-        };
-        enter(self, name, &mut pending)?;
-        while let Some((parent, entry)) = pending.pop() {
-            match openat(&parent.0, &entry, LOOKUP_FLAGS | OFlags::NOFOLLOW, Mode::empty()) {
-                Err(rustix::io::Errno::NOENT) => {}
-                result => enter(Self::new(result?)?, parent.1.join(entry), &mut pending)?,
-            }
+        }
+        Ok(())
+    }
+
+    /// Pushes the entries of this directory so that they are popped in sorted order.
+    fn push_entries(self, path: &Path, pending: &mut Vec<PendingEntry>) -> io::Result<()> {
+        let directory = Rc::new(self);
+        for name in directory.entry_names()?.into_iter().rev() {
+            pending.push(PendingEntry {
+                directory: Rc::clone(&directory),
+                path: path.join(&name),
+                name,
+            });
         }
         Ok(())
     }
@@ -101,6 +122,7 @@ impl Inode {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             opened => Dir::new(opened?)?,
         };
+
         let mut names = Vec::new();
         for entry in directory {
             names.push(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned());

@@ -81,6 +81,7 @@ impl<W: Write> LayerWriter<W> {
     fn add_file(&mut self, name: &Path, file: &File) -> io::Result<()> {
         let meta = file.metadata()?;
         let mut header = self.header(&meta);
+
         if meta.nlink() > 1 {
             let first_path = self
                 .hard_link_targets
@@ -91,6 +92,7 @@ impl<W: Write> LayerWriter<W> {
                 return self.tar.append_link(&mut header, name, &*first_path);
             }
         }
+
         self.add_xattrs(read_xattrs(file)?, name)?;
         header.set_size(meta.len());
         // Truncate or pad to the size in the header in case the file is being modified.
@@ -111,22 +113,27 @@ impl<W: Write> LayerWriter<W> {
 
     /// Writes the extended attributes that images support as PAX records for the next entry.
     fn add_xattrs(&mut self, xattrs: Vec<(String, Vec<u8>)>, path: &Path) -> io::Result<()> {
-        if let Some((name, _)) =
-            xattrs.iter().find(|(name, _)| REFERENCE_XATTRS.contains(&name.as_str()))
-        {
-            let path = path.display();
-            let message =
-                format!("/{path} references content in another layer through the attribute {name}");
-            return Err(io::Error::other(message));
+        let mut exported = Vec::new();
+        for (name, value) in xattrs {
+            if REFERENCE_XATTRS.contains(&name.as_str()) {
+                return Err(io::Error::other(format!(
+                    "/{} references content in another layer through the attribute {name}",
+                    path.display()
+                )));
+            }
+
+            if name == CAPABILITY_XATTR {
+                exported.push((format!("SCHILY.xattr.{name}"), strip_root_id(value)));
+            } else if name.starts_with("user.") {
+                exported.push((format!("SCHILY.xattr.{name}"), value));
+            }
         }
-        let exported = xattrs.into_iter().filter_map(|(name, value)| {
-            let value = if name == CAPABILITY_XATTR { strip_root_id(value) } else { value };
-            (name == CAPABILITY_XATTR || name.starts_with("user."))
-                .then(|| (format!("SCHILY.xattr.{name}"), value))
-        });
-        let exported: Vec<(String, Vec<u8>)> = exported.collect();
+        if exported.is_empty() {
+            return Ok(());
+        }
+
         let records = exported.iter().map(|(name, value)| (name.as_str(), value.as_slice()));
-        if exported.is_empty() { Ok(()) } else { self.tar.append_pax_extensions(records) }
+        self.tar.append_pax_extensions(records)
     }
 
     /// Builds a header with a size of zero.
@@ -134,11 +141,14 @@ impl<W: Write> LayerWriter<W> {
         let mut header = Header::new_gnu();
         header.set_metadata(meta);
         header.set_size(0);
+
         if let Some(max_mtime) = self.max_mtime {
             header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0).min(max_mtime));
         }
+
         header.set_uid(self.to_container_owner(IdKind::User, meta.uid()).into());
         header.set_gid(self.to_container_owner(IdKind::Group, meta.gid()).into());
+
         if meta.file_type().is_char_device() || meta.file_type().is_block_device() {
             // GNU headers have device number fields, so this cannot fail.
             let _ = header.set_device_major(major(meta.rdev()));
@@ -160,6 +170,7 @@ fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
         Err(Errno::OPNOTSUPP) => 0,
         result => result?,
     };
+
     let mut xattrs = Vec::new();
     for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
         let mut value = vec![0; MAX_XATTR_SIZE];
@@ -177,8 +188,11 @@ fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
 /// namespace that set it (capabilities(7)), whereas version 2 applies in every container.
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
     const VERSION_OFFSET: usize = 3;
-    if value.len() == 24 && value[VERSION_OFFSET] == 3 {
-        value.truncate(20);
+    const VERSION_2_SIZE: usize = 20;
+    const VERSION_3_SIZE: usize = 24;
+
+    if value.len() == VERSION_3_SIZE && value[VERSION_OFFSET] == 3 {
+        value.truncate(VERSION_2_SIZE);
         value[VERSION_OFFSET] = 2;
     }
     value

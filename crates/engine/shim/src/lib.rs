@@ -9,6 +9,7 @@
 
 pub mod apparmor;
 pub mod cgroup;
+pub mod error;
 pub mod exit;
 pub mod inode;
 pub mod layer_writer;

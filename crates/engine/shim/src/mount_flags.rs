@@ -35,8 +35,11 @@ const TMPFS_KEYS: [&str; 7] = ["size", "mode", "uid", "gid", "nr_inodes", "nr_bl
 
 /// Applies `option` to `flags`. Returns `false` if the option is not a flag.
 pub fn apply(option: &str, flags: &mut MsFlags) -> bool {
-    let entry = FLAG_OPTIONS.iter().find(|(name, ..)| *name == option);
-    entry.inspect(|(_, flag, set)| flags.set(*flag, *set)).is_some()
+    let Some(&(_, flag, is_set)) = FLAG_OPTIONS.iter().find(|(name, ..)| *name == option) else {
+        return false;
+    };
+    flags.set(flag, is_set);
+    true
 }
 
 /// Returns the propagation type that `option` selects for a new mount, which has no submounts.

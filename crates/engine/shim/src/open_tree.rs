@@ -14,6 +14,7 @@ use nix::mount::{MsFlags, mount};
 use rustix::fs::{Mode, OFlags, ResolveFlags, StatVfsMountFlags, fstatvfs, openat2};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
+use crate::error::{Context, OperationError};
 use crate::inode::descriptor_path;
 
 /// Flags that a remount clears unless they are specified again. statvfs(3) and mount(2) use the same values for them.
@@ -36,15 +37,18 @@ pub struct SharedMounts(Vec<(PathBuf, OwnedFd)>);
 
 impl SharedMounts {
     /// Recursively clones the mounts at `paths`. Must be called in the host's mount namespace.
-    pub fn open(paths: &[PathBuf]) -> Result<Self, String> {
+    pub fn open(paths: &[PathBuf]) -> Result<Self, OperationError> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
             | OpenTreeFlags::OPEN_TREE_CLOEXEC
             | OpenTreeFlags::AT_RECURSIVE;
-        let open = |path: &PathBuf| match open_tree(rustix::fs::CWD, path, flags) {
-            Ok(root) => Ok((path.clone(), root)),
-            Err(error) => Err(format!("failed to clone shared mount {}: {error}", path.display())),
-        };
-        paths.iter().map(open).collect::<Result<_, _>>().map(Self)
+
+        let mut clones = Vec::new();
+        for path in paths {
+            let root = open_tree(rustix::fs::CWD, path, flags)
+                .with_context(|| format!("failed to clone shared mount {}", path.display()))?;
+            clones.push((path.clone(), root));
+        }
+        Ok(Self(clones))
     }
 
     /// Returns the clone of the mount at `path`.
@@ -58,10 +62,10 @@ pub struct HostRoot(OwnedFd);
 
 impl HostRoot {
     /// Opens the root directory. Must be called in the host's mount namespace.
-    pub fn open() -> Result<Self, String> {
+    pub fn open() -> Result<Self, OperationError> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = rustix::fs::open("/", flags, Mode::empty());
-        root.map(Self).map_err(|error| format!("failed to open host root directory: {error}"))
+        root.map(Self).context("failed to open host root directory")
     }
 
     /// Opens a file by its absolute path.
@@ -97,6 +101,7 @@ impl DetachedMount {
     /// Wraps an existing clone and applies `attributes`.
     pub fn from_fd(root: OwnedFd, attributes: Attributes) -> io::Result<Self> {
         let needs_remount = match set_attributes(&root, attributes) {
+            Ok(()) => false,
             Err(Errno::ENOSYS) if attributes.user_namespace.is_some() => {
                 return Err(io::Error::new(
                     ErrorKind::Unsupported,
@@ -104,7 +109,7 @@ impl DetachedMount {
                 ));
             }
             Err(Errno::ENOSYS) => true,
-            other => other.map(|()| false)?,
+            Err(error) => return Err(error.into()),
         };
         Ok(Self { root, attributes, needs_remount })
     }
@@ -114,12 +119,14 @@ impl DetachedMount {
         let flags =
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
         move_mount(&self.root, "", target, "", flags)?;
+
         if self.needs_remount {
             self.remount()?;
         }
         if self.attributes.top_read_only { set_read_only(&self.root) } else { Ok(()) }
     }
 
+    /// Applies the attributes to the attached clone, on kernels without mount_setattr(2).
     fn remount(&self) -> io::Result<()> {
         if self.attributes.private {
             set_flags(&self.root, MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
@@ -127,6 +134,7 @@ impl DetachedMount {
         if self.attributes.flags == 0 {
             return Ok(());
         }
+
         if self.has_submounts()? {
             let reason =
                 "source has submounts, and recursive read-only mounts require Linux 5.12 or later";
@@ -138,6 +146,8 @@ impl DetachedMount {
     fn has_submounts(&self) -> io::Result<bool> {
         let fdinfo = fs::read_to_string(format!("/proc/self/fdinfo/{}", self.root.as_raw_fd()))?;
         let mount_id = fdinfo.lines().find_map(|line| line.strip_prefix("mnt_id:")).map(str::trim);
+
+        // The second field of a line is the ID of the parent mount.
         let mountinfo = fs::read_to_string("/proc/thread-self/mountinfo")?;
         Ok(mountinfo.lines().any(|line| line.split(' ').nth(1) == mount_id))
     }
@@ -166,12 +176,14 @@ fn set_attributes(root: &OwnedFd, attributes: Attributes) -> nix::Result<()> {
     if flags == 0 && !private && user_namespace.is_none() {
         return Ok(());
     }
+
     let attr = libc::mount_attr {
-        attr_set: flags | user_namespace.map_or(0, |_| libc::MOUNT_ATTR_IDMAP),
+        attr_set: if user_namespace.is_some() { flags | libc::MOUNT_ATTR_IDMAP } else { flags },
         attr_clr: 0,
         propagation: if private { libc::MS_PRIVATE } else { 0 },
         userns_fd: user_namespace.and_then(|fd| u64::try_from(fd).ok()).unwrap_or(0),
     };
+
     // SAFETY: the path is a NUL-terminated constant. The kernel reads at most the specified size of `attr`, and only
     // during the call.
     let result = unsafe {

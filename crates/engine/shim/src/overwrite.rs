@@ -9,6 +9,7 @@ pub fn overwrite(path: &Path, data: impl AsRef<[u8]>) -> io::Result<()> {
     let data = data.as_ref();
     let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
     file.write_all(data)?;
+
     let len = data.len() as u64;
     if file.metadata()?.len() > len { file.set_len(len) } else { Ok(()) }
 }

@@ -183,11 +183,15 @@ impl Plan {
 
     /// Returns the complete environment for the container's processes.
     pub fn environment(&self) -> Vec<String> {
-        let key = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-        let keys: Vec<String> = self.env.iter().map(key).collect();
-        let added = self.run_env.iter().filter(|entry| !keys.contains(&key(entry)));
+        let names: Vec<&str> = self.env.iter().map(|entry| variable_name(entry)).collect();
+        let added = self.run_env.iter().filter(|entry| !names.contains(&variable_name(entry)));
         self.env.iter().chain(added).cloned().collect()
     }
+}
+
+/// Returns the name in `NAME=value`.
+fn variable_name(entry: &str) -> &str {
+    entry.split('=').next().unwrap_or_default()
 }
 
 /// Seccomp filter for the container's processes.

@@ -73,29 +73,56 @@ pub const DEFAULT_PIDS_LIMIT: i64 = 4096;
 /// Default size of `/dev/shm` in bytes.
 pub const DEFAULT_SHM_SIZE: u64 = 64 << 20;
 
+/// The name that selects every capability.
+const ALL: &str = "ALL";
+
+/// A capability name that the kernel does not define.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid {field}: unknown capability: {name:?}")]
+pub struct UnknownCapability {
+    /// The field of the Docker API that contains the name: `CapAdd` or `CapDrop`.
+    field: &'static str,
+    name: String,
+}
+
 /// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every
 /// capability. Fails if a name is unknown.
-pub fn resolve_capabilities(add: &[String], drop: &[String]) -> Result<Vec<String>, String> {
-    let add = normalize_names(add).map_err(|error| format!("invalid CapAdd: {error}"))?;
-    let drop = normalize_names(drop).map_err(|error| format!("invalid CapDrop: {error}"))?;
-    let all_added = add.iter().any(|name| name == "ALL");
-    let all_dropped = drop.iter().any(|name| name == "ALL");
-    let granted = ALL_CAPABILITIES.iter().filter(|name| {
-        let is_listed = |list: &[String]| list.iter().any(|item| item == *name);
-        let base =
-            if all_dropped { false } else { all_added || DEFAULT_CAPABILITIES.contains(name) };
-        (base || is_listed(&add) || (all_added && !all_dropped)) && !is_listed(&drop)
-    });
-    Ok(granted.map(|name| (*name).to_owned()).collect())
+pub fn resolve_capabilities(
+    add: &[String],
+    drop: &[String],
+) -> Result<Vec<String>, UnknownCapability> {
+    let added = normalize_names("CapAdd", add)?;
+    let dropped = normalize_names("CapDrop", drop)?;
+
+    let base = if dropped.contains(&ALL) {
+        &[]
+    } else if added.contains(&ALL) {
+        ALL_CAPABILITIES
+    } else {
+        DEFAULT_CAPABILITIES
+    };
+
+    let mut granted = Vec::new();
+    for name in ALL_CAPABILITIES {
+        if (base.contains(name) || added.contains(name)) && !dropped.contains(name) {
+            granted.push((*name).to_owned());
+        }
+    }
+    Ok(granted)
 }
 
 /// Returns the capabilities available to privileged containers and execs. Limited to this process's permitted set, which
 /// may be incomplete if the host is itself a container.
 pub fn available_capabilities() -> Vec<String> {
     let permitted = permitted_mask();
-    let all = ALL_CAPABILITIES.iter().zip(0..);
-    let granted = all.filter(|(_, number)| permitted & (1 << number) != 0);
-    granted.map(|(name, _)| (*name).to_owned()).collect()
+
+    let mut available = Vec::new();
+    for (number, name) in ALL_CAPABILITIES.iter().enumerate() {
+        if permitted & (1 << number) != 0 {
+            available.push((*name).to_owned());
+        }
+    }
+    available
 }
 
 /// Returns this process's permitted capability mask.
@@ -105,23 +132,25 @@ fn permitted_mask() -> u64 {
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(u64::MAX)
 }
 
-fn normalize_names(names: &[String]) -> Result<Vec<String>, String> {
-    names
-        .iter()
-        .map(|name| {
-            let upper = name.to_ascii_uppercase();
-            let full = match upper.as_str() {
-                "ALL" | "CAP_ALL" => return Ok("ALL".to_owned()),
-                other if other.starts_with("CAP_") => upper,
-                other => format!("CAP_{other}"),
-            };
-            if ALL_CAPABILITIES.contains(&full.as_str()) {
-                Ok(full)
-            } else {
-                Err(format!("unknown capability: {full:?}"))
-            }
-        })
-        .collect()
+/// Converts each name to [`ALL`] or to an entry of [`ALL_CAPABILITIES`].
+fn normalize_names(
+    field: &'static str,
+    names: &[String],
+) -> Result<Vec<&'static str>, UnknownCapability> {
+    let mut normalized = Vec::new();
+    for name in names {
+        let mut name = name.to_ascii_uppercase();
+        if !name.starts_with("CAP_") {
+            name.insert_str(0, "CAP_");
+        }
+
+        match ALL_CAPABILITIES.iter().find(|known| **known == name) {
+            Some(known) => normalized.push(*known),
+            None if name == "CAP_ALL" => normalized.push(ALL),
+            None => return Err(UnknownCapability { field, name }),
+        }
+    }
+    Ok(normalized)
 }
 
 #[cfg(test)]
@@ -151,7 +180,7 @@ mod tests {
 
     #[test]
     fn rejects_unknown_capability() {
-        let error = resolve_capabilities(&strings(&["FLY"]), &[]).unwrap_err();
+        let error = resolve_capabilities(&strings(&["FLY"]), &[]).unwrap_err().to_string();
         assert_eq!(error, "invalid CapAdd: unknown capability: \"CAP_FLY\"");
     }
 }

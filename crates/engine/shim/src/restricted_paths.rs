@@ -38,13 +38,15 @@ impl RestrictedPaths {
 
     /// Fills in the default lists. A privileged container has no defaults.
     pub fn with_defaults(&self, is_privileged: bool) -> Self {
-        let or_default = |paths: &Option<Vec<String>>, default: &[&str]| {
-            let default = || default.iter().map(ToString::to_string).collect();
-            paths.clone().or_else(|| (!is_privileged).then(default))
-        };
-        Self {
-            masked: or_default(&self.masked, MASKED_PATHS),
-            read_only: or_default(&self.read_only, READONLY_PATHS),
+        let mut paths = self.clone();
+        if !is_privileged {
+            paths.masked.get_or_insert_with(|| to_strings(MASKED_PATHS));
+            paths.read_only.get_or_insert_with(|| to_strings(READONLY_PATHS));
         }
+        paths
     }
+}
+
+fn to_strings(paths: &[&str]) -> Vec<String> {
+    paths.iter().map(ToString::to_string).collect()
 }

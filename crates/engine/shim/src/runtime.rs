@@ -28,21 +28,25 @@ mod user_namespace;
 
 pub use serve::write_exit;
 pub use setup::CGROUP_FILE;
-pub use setup::sysctl::check_sysctls;
+pub use setup::sysctl::{SysctlError, check_sysctls};
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::mount::MsFlags;
 use nix::sched::CloneFlags;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
+use serde::de::DeserializeOwned;
 
 use self::pipe::{pipe, read_available};
-use self::streams::Streams;
+use self::streams::{Streams, StreamsError};
+use crate::cgroup::scope::ScopeError;
+use crate::error::{Context, OperationError};
 use crate::log::WriterSettings;
 use crate::log::writer::Writer;
 use crate::open_tree::{HostRoot, SharedMounts};
@@ -66,86 +70,104 @@ struct Arguments {
     shared_mounts: Vec<PathBuf>,
 }
 
+/// The command line is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("usage: swarmd-shim DIR RUN LOG_SIZE LOG_FILES STREAMS [SHARED…] (started by swarmd)")]
+struct UsageError;
+
+/// An error that ends the shim.
+#[derive(Debug, thiserror::Error)]
+enum ShimError {
+    #[error(transparent)]
+    Scope(#[from] ScopeError),
+    #[error(transparent)]
+    Streams(#[from] StreamsError),
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
 /// Runs the shim and returns its exit code.
 pub fn main() -> i32 {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    if let [FILES_SUBCOMMAND, dir, run, action] =
-        args.iter().map(String::as_str).collect::<Vec<_>>()[..]
+    if let [subcommand, dir, run_dir, action] = args.as_slice()
+        && subcommand == FILES_SUBCOMMAND
     {
-        return offline_copy::run(dir.as_ref(), run.as_ref(), action);
+        return offline_copy::run(dir.as_ref(), run_dir.as_ref(), action);
     }
+
     let arguments = match Arguments::parse(&args) {
         Ok(arguments) => arguments,
-        Err(message) => {
-            send_report(&failure_report(message));
+        Err(error) => {
+            send_report(&failure_report(error));
             return 2;
         }
     };
+
     match run(&arguments) {
         Ok(()) => 0,
-        Err(message) => {
-            send_report(&failure_report(message));
+        Err(error) => {
+            send_report(&failure_report(error));
             1
         }
     }
 }
 
-fn failure_report(message: String) -> SetupReport {
-    SetupReport::Failed { message, code: 0 }
+fn failure_report(error: impl Display) -> SetupReport {
+    SetupReport::Failed { message: error.to_string(), code: 0 }
 }
 
 impl Arguments {
-    fn parse(args: &[String]) -> Result<Self, String> {
-        let usage =
-            "usage: swarmd-shim DIR RUN LOG_SIZE LOG_FILES STREAMS [SHARED…] (started by swarmd)";
+    fn parse(args: &[String]) -> Result<Self, UsageError> {
         let [dir, run, size, files, streams, shared @ ..] = args else {
-            return Err(usage.to_owned());
+            return Err(UsageError);
         };
         Ok(Self {
             dir: dir.into(),
             run_dir: run.into(),
-            max_log_size: size.parse().map_err(|_| usage.to_owned())?,
-            max_log_files: files.parse().map_err(|_| usage.to_owned())?,
-            streams: StandardStreams::from_arg(streams).ok_or(usage)?,
+            max_log_size: size.parse().map_err(|_| UsageError)?,
+            max_log_files: files.parse().map_err(|_| UsageError)?,
+            streams: StandardStreams::from_arg(streams).ok_or(UsageError)?,
             shared_mounts: shared.iter().map(PathBuf::from).collect(),
         })
     }
 }
 
-fn run(arguments: &Arguments) -> Result<(), String> {
+/// Creates the container in a child process, reports the result, and serves the container until it
+/// exits.
+fn run(arguments: &Arguments) -> Result<(), ShimError> {
     detach()?;
     let cgroup = planned_cgroup(arguments)?;
     crate::cgroup::enter_scope(&cgroup)?;
+
     // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
     let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
     unshare_mounts()?;
-    std::env::set_current_dir(&arguments.run_dir)
-        .map_err(|e| format!("failed to enter run directory: {e}"))?;
-    let listener =
-        UnixListener::bind(file::SOCKET).map_err(|e| format!("failed to bind shim socket: {e}"))?;
-    listener.set_nonblocking(true).map_err(|e| format!("failed to configure shim socket: {e}"))?;
+
+    std::env::set_current_dir(&arguments.run_dir).context("failed to enter run directory")?;
+    let listener = UnixListener::bind(file::SOCKET).context("failed to bind shim socket")?;
+    listener.set_nonblocking(true).context("failed to configure shim socket")?;
+
     let (child_stdio, parent_streams) = Streams::open(arguments.streams)?;
     let (status_read, status_write) = pipe()?;
     let (start_read, start_write) = pipe()?;
     let (result_read, result_write) = pipe()?;
-    let notifier =
-        serve::SeccompNotifier::new().map_err(|e| format!("failed to create socket pair: {e}"))?;
+    let notifier = serve::SeccompNotifier::new().context("failed to create socket pair")?;
+
     // SAFETY: this process is single-threaded, so the child can safely allocate.
-    let child = match unsafe { nix::unistd::fork() }.map_err(|e| format!("fork: {e}"))? {
+    let child = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
             drop(start_write);
             let pipes = setup::ControlPipes { status_read, status_write, start_read };
-            let (dir, run) = (&arguments.dir, &arguments.run_dir);
-            let host = (&shared, host);
             let report = setup::create_container(
-                dir,
-                run,
+                &arguments.dir,
+                &arguments.run_dir,
                 child_stdio,
                 pipes,
                 &notifier.registration_sender,
-                host,
+                (&shared, host),
             );
+
             let line = serde_json::to_vec(&report).unwrap_or_default();
             let _ = File::from(result_write).write_all(&line);
             status::exit(0);
@@ -153,6 +175,7 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         ForkResult::Parent { child } => child,
     };
     drop((child_stdio, status_write, start_read, result_write, shared, host));
+
     let log = open_log(arguments);
     let report = wait_for_setup(result_read, child);
     let pid = match report {
@@ -162,11 +185,13 @@ fn run(arguments: &Arguments) -> Result<(), String> {
             return Ok(());
         }
     };
+
     let streams = parent_streams.finish()?;
-    let pid_file = std::path::Path::new(file::PID);
+    let pid_file = Path::new(file::PID);
     let _ = swarm_disk::with_reserved_space(pid_file, || std::fs::write(pid_file, pid.to_string()));
     send_report(&report);
     close_stdio()?;
+
     let container = serve::Container {
         dir: arguments.dir.clone(),
         cgroup,
@@ -174,20 +199,24 @@ fn run(arguments: &Arguments) -> Result<(), String> {
         start_pipes: Some(serve::StartPipes { start: start_write, status: status_read }),
         started_at: None,
     };
-    serve::run(container, listener, streams, log, notifier)
+    Ok(serve::run(container, listener, streams, log, notifier)?)
 }
 
 /// Reads only the cgroup from the plan, because the shim would retain the memory that the whole plan requires.
-fn planned_cgroup(arguments: &Arguments) -> Result<String, String> {
+fn planned_cgroup(arguments: &Arguments) -> Result<String, OperationError> {
     #[derive(serde::Deserialize)]
     struct Location {
         cgroup: String,
     }
-    let text = std::fs::read(arguments.dir.join(file::PLAN))
-        .map_err(|e| format!("failed to read plan: {e}"))?;
-    let location: Location =
-        serde_json::from_slice(&text).map_err(|e| format!("failed to parse plan: {e}"))?;
+
+    let location: Location = read_plan(&arguments.dir)?;
     Ok(location.cgroup)
+}
+
+/// Reads the plan in the container's persistent directory, or the part of it that `T` describes.
+fn read_plan<T: DeserializeOwned>(dir: &Path) -> Result<T, OperationError> {
+    let text = std::fs::read(dir.join(file::PLAN)).context("failed to read plan")?;
+    serde_json::from_slice(&text).context("failed to parse plan")
 }
 
 fn open_log(arguments: &Arguments) -> Writer {
@@ -198,28 +227,30 @@ fn open_log(arguments: &Arguments) -> Writer {
 
 /// Detaches from the daemon's session, descriptors and signals, and becomes the subreaper for the container's orphaned
 /// processes.
-fn detach() -> Result<(), String> {
+fn detach() -> Result<(), OperationError> {
     // SAFETY: this process does not use any of the closed descriptors.
     unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
+
     // Fails only if this process is already a session leader.
     let _ = nix::unistd::setsid();
+
     // The daemon's session keyring may contain host keys, so join a new one. Failure is harmless: it only occurs on
     // kernels without keyring support.
     // SAFETY: the call takes only integers and a null keyring name.
     unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0) };
+
     let _ = nix::sys::prctl::set_name(c"swarmd-shim");
-    nix::sys::prctl::set_child_subreaper(true)
-        .map_err(|e| format!("failed to become subreaper: {e}"))?;
+    nix::sys::prctl::set_child_subreaper(true).context("failed to become subreaper")?;
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&blocked_signals()), None)
-        .map_err(|e| format!("failed to block signals: {e}"))?;
+        .context("failed to block signals")?;
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     Ok(())
 }
 
 /// Moves this process into a new mount namespace.
-fn unshare_mounts() -> Result<(), String> {
-    nix::sched::unshare(CloneFlags::CLONE_NEWNS)
-        .map_err(|e| format!("failed to unshare mount namespace: {e}"))?;
+fn unshare_mounts() -> Result<(), OperationError> {
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("failed to unshare mount namespace")?;
+
     // Use slave propagation: new mounts must not appear on the host, but host unmounts must propagate here.
     nix::mount::mount(
         None::<&str>,
@@ -228,7 +259,7 @@ fn unshare_mounts() -> Result<(), String> {
         MsFlags::MS_REC | MsFlags::MS_SLAVE,
         None::<&str>,
     )
-    .map_err(|e| format!("failed to set mount propagation: {e}"))
+    .context("failed to set mount propagation")
 }
 
 /// Returns the signals to block so that the shim exits only after its container.
@@ -266,13 +297,17 @@ fn send_report(report: &SetupReport) {
 }
 
 /// Redirects the standard streams to `/dev/null`, closing the daemon's pipes.
-fn close_stdio() -> Result<(), String> {
-    let null = File::options().read(true).write(true).open("/dev/null");
-    let null = null.map_err(|e| format!("failed to open /dev/null: {e}"))?;
+fn close_stdio() -> Result<(), OperationError> {
+    let null = File::options()
+        .read(true)
+        .write(true)
+        .open("/dev/null")
+        .context("failed to open /dev/null")?;
+
     for target in 0..=2 {
         // SAFETY: both descriptors are open, and the standard descriptors are not owned by any Rust value.
         if unsafe { libc::dup2(null.as_raw_fd(), target) } < 0 {
-            return Err(format!("dup2: {}", std::io::Error::last_os_error()));
+            return Err(OperationError::new("dup2", std::io::Error::last_os_error()));
         }
     }
     Ok(())
@@ -283,17 +318,14 @@ fn close_stdio() -> Result<(), String> {
 fn release_code_pages() {
     let Ok(exe) = std::env::current_exe() else { return };
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
+
     for line in maps.lines().filter(|line| line.ends_with(&*exe.to_string_lossy())) {
         let is_code = line.contains(" r-xp ");
         if !is_code && !line.contains(" r--p ") {
             return;
         }
-        let range = line.split(' ').next().and_then(|range| range.split_once('-'));
-        let parse_hex = |text: &str| usize::from_str_radix(text, 16).ok();
-        let Some((start, end)) = range.and_then(|(a, b)| Some((parse_hex(a)?, parse_hex(b)?)))
-        else {
-            return;
-        };
+        let Some((start, end)) = mapping_range(line) else { return };
+
         // SAFETY: read-only private file mappings up to the code segment are unmodified, so dropped pages are reloaded
         // intact on the next access.
         unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
@@ -303,7 +335,19 @@ fn release_code_pages() {
     }
 }
 
+/// Parses the `START-END` addresses at the start of a line of `/proc/self/maps`.
+fn mapping_range(line: &str) -> Option<(usize, usize)> {
+    let (start, end) = line.split(' ').next()?.split_once('-')?;
+    Some((usize::from_str_radix(start, 16).ok()?, usize::from_str_radix(end, 16).ok()?))
+}
+
 /// Creates a failure with code 0, which indicates a runtime error rather than a command that cannot be executed.
-fn failure(message: impl Into<String>) -> Failure {
-    Failure { message: message.into(), code: 0 }
+fn failure(error: impl Display) -> Failure {
+    Failure { message: error.to_string(), code: 0 }
+}
+
+impl From<OperationError> for Failure {
+    fn from(error: OperationError) -> Self {
+        failure(error)
+    }
 }

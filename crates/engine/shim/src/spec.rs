@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 pub use self::block_io::{DeviceLimit, LimitKind};
-pub use self::id_map::{IdKind, IdMap};
+pub use self::id_map::{IdKind, IdMap, UnmappedId};
 
 /// Sharing mode of a namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

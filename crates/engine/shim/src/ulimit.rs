@@ -10,6 +10,21 @@ use crate::spec::Ulimit;
 /// The daemon's soft and hard open file limits at startup.
 static INITIAL_NOFILE: OnceLock<(u64, u64)> = OnceLock::new();
 
+/// The reason why a ulimit cannot be set.
+#[derive(Debug, thiserror::Error)]
+pub enum UlimitError {
+    #[error("unknown ulimit {0:?}")]
+    Unknown(String),
+    #[error(
+        "ulimit {name}: {} exceeds {}, the maximum that the daemon on this node can grant",
+        format_limit(*.requested),
+        format_limit(*.max)
+    )]
+    TooHigh { name: String, requested: u64, max: u64 },
+    #[error("ulimit {name}: {source}")]
+    System { name: String, source: Errno },
+}
+
 /// Raises the open file limit of this process to the hard limit and returns it. Shells and service managers set a low
 /// limit that a few hundred connections exhaust. Containers keep the daemon's initial limit, which is `LimitNOFILE` in
 /// its systemd unit.
@@ -23,13 +38,15 @@ pub fn raise_nofile_limit() -> std::io::Result<u64> {
 /// Returns the requested limits and the `defaults` for other resources, with `nofile` defaulting to the daemon's initial limit.
 pub fn container_limits(requested: &[Ulimit], defaults: &[Ulimit]) -> Vec<Ulimit> {
     let mut limits = requested.to_vec();
+    // If several defaults have the same name, the last one applies.
     for default in defaults.iter().rev() {
         if !limits.iter().any(|limit| limit.name.eq_ignore_ascii_case(&default.name)) {
             limits.push(default.clone());
         }
     }
+
     let has_nofile = limits.iter().any(|limit| limit.name.eq_ignore_ascii_case("nofile"));
-    if let Some((soft, hard)) = INITIAL_NOFILE.get().filter(|_| !has_nofile) {
+    if !has_nofile && let Some((soft, hard)) = INITIAL_NOFILE.get() {
         limits.push(Ulimit { name: "nofile".to_owned(), soft: *soft, hard: *hard });
     }
     limits
@@ -59,23 +76,21 @@ pub fn resource(name: &str) -> Option<Resource> {
 }
 
 /// Raises the hard limit of this process if necessary, so that child processes can set `limit`.
-pub fn raise_hard_limit(limit: &Ulimit) -> Result<(), String> {
-    let Some(resource) = resource(&limit.name) else {
-        return Err(format!("unknown ulimit {:?}", limit.name));
+pub fn raise_hard_limit(limit: &Ulimit) -> Result<(), UlimitError> {
+    let name = limit.name.clone();
+    let Some(resource) = resource(&name) else { return Err(UlimitError::Unknown(name)) };
+
+    let (soft, max) = match getrlimit(resource) {
+        Ok(current) => current,
+        Err(source) => return Err(UlimitError::System { name, source }),
     };
-    let to_error = |error: Errno| format!("ulimit {}: {error}", limit.name);
-    let (soft, max) = getrlimit(resource).map_err(to_error)?;
     if limit.hard <= max {
         return Ok(());
     }
+
     setrlimit(resource, soft, limit.hard).map_err(|error| match error {
-        Errno::EPERM => format!(
-            "ulimit {}: {} exceeds {}, the maximum that the daemon on this node can grant",
-            limit.name,
-            format_limit(limit.hard),
-            format_limit(max)
-        ),
-        other => to_error(other),
+        Errno::EPERM => UlimitError::TooHigh { name, requested: limit.hard, max },
+        source => UlimitError::System { name, source },
     })
 }
 
@@ -104,11 +119,11 @@ mod tests {
     fn rejects_limit_above_kernel_maximum() {
         let max = getrlimit(Resource::RLIMIT_NOFILE).unwrap().1;
         let request = |hard| raise_hard_limit(&Ulimit { name: "nofile".to_owned(), soft: 1, hard });
-        assert_eq!(request(max), Ok(()));
+        request(max).unwrap();
         let expected = format!(
             "ulimit nofile: unlimited exceeds {max}, the maximum that the daemon on this node \
              can grant"
         );
-        assert_eq!(request(RLIM_INFINITY), Err(expected));
+        assert_eq!(request(RLIM_INFINITY).unwrap_err().to_string(), expected);
     }
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::SpecError;
 use crate::plan::{Devices, Hook, Plan, PlanMount};
 use crate::spec::{Device, DeviceFile, Propagation};
 
@@ -13,6 +14,27 @@ use crate::spec::{Device, DeviceFile, Propagation};
 /// supported.
 const SUPPORTED_HOOKS: [&str; 4] =
     ["prestart", "createRuntime", "createContainer", "startContainer"];
+
+/// The reason why the edits of a device cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError {
+    #[error("{0} is not supported for CDI devices")]
+    UnsupportedField(&'static str),
+    #[error("hook {0} is not supported for CDI devices")]
+    UnsupportedHook(String),
+    #[error("device {0} must be under /dev")]
+    DeviceOutsideDev(PathBuf),
+    #[error("device {path} has unknown type {kind}")]
+    UnknownDeviceType { path: PathBuf, kind: String },
+    #[error("{0} is not a device on this node")]
+    NotADevice(PathBuf),
+    #[error("type {kind} is not supported for CDI mount {target}")]
+    UnsupportedMountType { target: PathBuf, kind: String },
+    #[error("option {option} is not supported for CDI mount {target}")]
+    UnsupportedMountOption { target: PathBuf, option: String },
+    #[error("{0} does not exist on this node")]
+    MissingMountSource(PathBuf),
+}
 
 /// Contents of a CDI spec file.
 #[derive(Debug, Deserialize)]
@@ -99,12 +121,12 @@ pub struct Edits {
 
 impl CdiSpec {
     /// Deserializes a spec. Fails on unknown fields or an unsupported `cdiVersion`.
-    pub fn from_value(content: Value) -> Result<Self, String> {
-        let spec: Self = serde_json::from_value(content).map_err(|error| error.to_string())?;
+    pub fn from_value(content: Value) -> Result<Self, SpecError> {
+        let spec: Self = serde_json::from_value(content)?;
         let version = &spec.cdi_version;
         match version.trim_start_matches('v').split('.').next() {
             Some("0" | "1") => Ok(spec),
-            _ => Err(format!("cdiVersion {version} is not supported: expected 0.x or 1.x")),
+            _ => Err(SpecError::UnsupportedVersion(spec.cdi_version)),
         }
     }
 
@@ -124,21 +146,21 @@ impl CdiSpec {
 
 impl Edits {
     /// Validates `edits` and appends them.
-    pub(super) fn add(&mut self, edits: &ContainerEdits) -> Result<(), String> {
-        let unsupported =
-            |feature: &str| Err(format!("{feature} is not supported for CDI devices"));
+    pub(super) fn add(&mut self, edits: &ContainerEdits) -> Result<(), EditError> {
         if !edits.intel_rdt.is_null() {
-            return unsupported("intelRdt");
+            return Err(EditError::UnsupportedField("intelRdt"));
         }
         if !edits.net_devices.is_empty() {
-            return unsupported("netDevices");
+            return Err(EditError::UnsupportedField("netDevices"));
         }
+
         for CdiHook { hook_name, hook } in &edits.hooks {
             if !SUPPORTED_HOOKS.contains(&hook_name.as_str()) {
-                return unsupported(&format!("hook {hook_name}"));
+                return Err(EditError::UnsupportedHook(hook_name.clone()));
             }
             self.hooks.push((hook_name.clone(), hook.clone()));
         }
+
         self.env.extend(edits.env.iter().cloned());
         self.groups.extend(edits.additional_gids.iter().filter(|gid| **gid > 0));
         for node in &edits.device_nodes {
@@ -152,37 +174,49 @@ impl Edits {
 
     /// Applies the edits to `plan`, replacing variables, devices and mounts with the same name or target.
     pub fn apply(&self, plan: &mut Plan) {
-        let variable_name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
         for entry in &self.env {
             plan.env.retain(|old| variable_name(old) != variable_name(entry));
             plan.env.push(entry.clone());
         }
+
         let (Devices::All(devices) | Devices::Some(devices, _)) = &mut plan.devices;
         for device in &self.devices {
             devices.retain(|old| old.target != device.target);
             devices.push(device.clone());
         }
+
         for mount in &self.mounts {
             plan.mounts.retain(|old| old.target() != mount.target());
             plan.mounts.push(mount.clone());
         }
+
         plan.groups.extend(self.groups.iter().map(u32::to_string));
         plan.hooks.extend(self.hooks.iter().cloned());
     }
 }
 
+fn variable_name(entry: &str) -> &str {
+    entry.split('=').next().unwrap_or_default()
+}
+
 impl DeviceNode {
-    fn to_device(&self) -> Result<Device, String> {
-        let path = self.path.display();
+    fn to_device(&self) -> Result<Device, EditError> {
         if !self.path.starts_with("/dev") {
-            return Err(format!("device {path} must be under /dev"));
+            return Err(EditError::DeviceOutsideDev(self.path.clone()));
         }
+
         let kind = match self.r#type.as_deref() {
             None | Some("") => None,
             Some("c" | "u") => Some('c'),
             Some("b") => Some('b'),
-            Some(other) => return Err(format!("device {path} has unknown type {other}")),
+            Some(other) => {
+                return Err(EditError::UnknownDeviceType {
+                    path: self.path.clone(),
+                    kind: other.to_owned(),
+                });
+            }
         };
+
         let access = self.permissions.clone().filter(|letters| !letters.is_empty());
         let device = Device {
             source: self.host_path.clone().unwrap_or_else(|| self.path.clone()),
@@ -197,24 +231,25 @@ impl DeviceNode {
                 gid: self.gid,
             },
         };
+
         match crate::profile::device::resolve_node(&device) {
             Some(_) => Ok(device),
-            None => Err(format!("{} is not a device on this node", device.source.display())),
+            None => Err(EditError::NotADevice(device.source)),
         }
     }
 }
 
 impl Mount {
-    fn to_plan_mount(&self) -> Result<PlanMount, String> {
-        let (source, target) = (self.host_path.clone(), self.container_path.clone());
-        let unsupported = |feature: &str| {
-            let target = target.display();
-            Err(format!("{feature} is not supported for CDI mount {target}"))
-        };
+    fn to_plan_mount(&self) -> Result<PlanMount, EditError> {
+        let source = self.host_path.clone();
+        let target = self.container_path.clone();
         if !matches!(self.r#type.as_str(), "" | "bind" | "none") {
-            return unsupported(&format!("type {}", self.r#type));
+            return Err(EditError::UnsupportedMountType { target, kind: self.r#type.clone() });
         }
-        let (mut flags, mut read_only, mut recursive) = (0, false, false);
+
+        let mut flags = 0;
+        let mut read_only = false;
+        let mut recursive = false;
         for option in &self.options {
             match option.as_str() {
                 "ro" => read_only = true,
@@ -223,22 +258,26 @@ impl Mount {
                 "nodev" => flags |= libc::MOUNT_ATTR_NODEV,
                 "noexec" => flags |= libc::MOUNT_ATTR_NOEXEC,
                 "rw" | "bind" | "private" | "rprivate" => {}
-                other => return unsupported(&format!("option {other}")),
+                _ => {
+                    return Err(EditError::UnsupportedMountOption {
+                        target,
+                        option: option.clone(),
+                    });
+                }
             }
         }
+
         if !source.exists() {
-            return Err(format!("{} does not exist on this node", source.display()));
+            return Err(EditError::MissingMountSource(source));
         }
-        let propagation = Propagation::Rprivate;
-        let (copy_up, volume) = (false, None);
         Ok(PlanMount::Bind {
             source,
             target,
             read_only,
-            propagation,
+            propagation: Propagation::Rprivate,
             recursive,
-            copy_up,
-            volume,
+            copy_up: false,
+            volume: None,
             flags,
             options: Default::default(),
         })
@@ -251,12 +290,12 @@ mod tests {
 
     use super::*;
 
-    fn edits(input: Value) -> Result<Edits, String> {
+    fn edits(input: Value) -> Result<Edits, Box<dyn std::error::Error>> {
         let file = CdiSpec::from_value(json!({
             "cdiVersion": "1.0.0", "kind": "v.com/c", "containerEdits": input,
         }))?;
         let mut edits = Edits::default();
-        edits.add(file.common_edits()).map(|()| edits)
+        Ok(edits.add(file.common_edits()).map(|()| edits)?)
     }
 
     #[test]
@@ -295,10 +334,10 @@ mod tests {
                 "type nfs",
             ),
         ] {
-            let error = edits(input).unwrap_err();
+            let error = edits(input).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
         let newer = json!({"cdiVersion": "2.0.0", "kind": "v.com/c"});
-        assert!(CdiSpec::from_value(newer).unwrap_err().contains("2.0.0"));
+        assert!(CdiSpec::from_value(newer).unwrap_err().to_string().contains("2.0.0"));
     }
 }

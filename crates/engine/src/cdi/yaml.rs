@@ -1,11 +1,26 @@
 //! Parses a YAML document into a JSON value. Aliases are rejected because CDI specs do not use them and they allow a
 //! small file to expand enormously.
 
-use granit_parser::{Event, Parser, ScalarStyle};
-use serde_json::{Map, Number, Value};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError};
+use serde_json::{Map, Value};
 
 /// Maximum nesting depth. A CDI spec has six levels.
 const MAX_DEPTH: usize = 32;
+
+/// The reason why a document is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum YamlError {
+    #[error("invalid YAML: {}", .0.info())]
+    Syntax(#[source] Box<ScanError>),
+    #[error("aliases are not supported")]
+    Alias,
+    #[error("nesting exceeds the maximum depth of {MAX_DEPTH}")]
+    TooDeep,
+    #[error("multiple documents are not supported")]
+    MultipleDocuments,
+    #[error("invalid key {0}: expected a string")]
+    InvalidKey(Value),
+}
 
 /// A sequence or mapping that is still being parsed.
 enum Collection {
@@ -15,10 +30,13 @@ enum Collection {
 }
 
 /// Parses a single YAML document. An empty document is `null`.
-pub fn parse(text: &str) -> Result<Value, String> {
-    let (mut stack, mut root): (Vec<Collection>, _) = (Vec::new(), None);
+pub fn parse(text: &str) -> Result<Value, YamlError> {
+    // The collections that are open, outermost first.
+    let mut stack: Vec<Collection> = Vec::new();
+    let mut root = None;
+
     for event in Parser::new_from_str(text) {
-        let (event, _) = event.map_err(|error| format!("invalid YAML: {}", error.info()))?;
+        let (event, _) = event.map_err(|error| YamlError::Syntax(Box::new(error)))?;
         let value = match event {
             Event::SequenceStart { .. } => {
                 stack.push(Collection::List(Vec::new()));
@@ -37,32 +55,31 @@ pub fn parse(text: &str) -> Result<Value, String> {
             Event::Scalar { value, style, .. } => {
                 Some(parse_scalar(&value, matches!(style, ScalarStyle::Plain { .. })))
             }
-            Event::Alias { .. } => return Err("aliases are not supported".to_owned()),
+            Event::Alias { .. } => return Err(YamlError::Alias),
             _ => None,
         };
         if stack.len() > MAX_DEPTH {
-            return Err(format!("nesting exceeds the maximum depth of {MAX_DEPTH}"));
+            return Err(YamlError::TooDeep);
         }
-        match (value, stack.last_mut()) {
-            (None, _) => {}
-            (Some(value), Some(parent)) => parent.push(value)?,
-            (Some(_), None) if root.is_some() => {
-                return Err("multiple documents are not supported".to_owned());
-            }
-            (value, None) => root = value,
+
+        let Some(value) = value else { continue };
+        match stack.last_mut() {
+            Some(parent) => parent.push(value)?,
+            None if root.is_some() => return Err(YamlError::MultipleDocuments),
+            None => root = Some(value),
         }
     }
     Ok(root.unwrap_or_default())
 }
 
 impl Collection {
-    fn push(&mut self, value: Value) -> Result<(), String> {
+    fn push(&mut self, value: Value) -> Result<(), YamlError> {
         match self {
             Self::List(items) => items.push(value),
             Self::Map(entries, key) => match (key.take(), value) {
                 (Some(name), value) => drop(entries.insert(name, value)),
                 (None, Value::String(name)) => *key = Some(name),
-                (None, other) => return Err(format!("invalid key {other}: expected a string")),
+                (None, other) => return Err(YamlError::InvalidKey(other)),
             },
         }
         Ok(())
@@ -71,17 +88,25 @@ impl Collection {
 
 /// Converts a scalar. Only plain (unquoted) scalars can have a type other than string.
 fn parse_scalar(text: &str, is_plain: bool) -> Value {
-    let number = || {
-        let octal = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
-        let octal = octal.and_then(|digits| i64::from_str_radix(digits, 8).ok());
-        octal.or_else(|| text.parse::<i64>().ok()).map(Number::from)
-    };
     match text {
         _ if !is_plain => Value::from(text),
         "" | "~" | "null" => Value::Null,
         "true" | "false" => Value::Bool(text == "true"),
-        _ => number().map_or_else(|| Value::from(text), Value::Number),
+        _ => match parse_integer(text) {
+            Some(number) => Value::from(number),
+            None => Value::from(text),
+        },
     }
+}
+
+/// Parses a decimal number, or an octal one with the prefix `0o` or `0`.
+fn parse_integer(text: &str) -> Option<i64> {
+    if let Some(digits) = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'))
+        && let Ok(number) = i64::from_str_radix(digits, 8)
+    {
+        return Some(number);
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

@@ -25,15 +25,10 @@ pub fn write(
     let mut archive = LayerWriter::new(output, plan.id_map.clone(), max_mtime);
     if let Some(upper) = UpperDir::open(plan)? {
         let all_changes = changes(plan)?;
-        // Keep an excluded directory if it contains other changes.
-        let should_export = |change: &&Change| {
-            let is_included = |other: &Change| !excluded.contains(&other.path);
-            is_included(change)
-                || all_changes
-                    .iter()
-                    .any(|other| is_included(other) && other.path.starts_with(&change.path))
-        };
-        for change in all_changes.iter().filter(should_export) {
+        for change in &all_changes {
+            if !should_export(change, &all_changes, excluded) {
+                continue;
+            }
             match add_change(&mut archive, &upper, change) {
                 Err(error) if upper::is_stale_entry(&error) => {}
                 result => result?,
@@ -41,6 +36,16 @@ pub fn write(
         }
     }
     archive.finish()
+}
+
+/// An excluded directory is still exported if it contains a change that is not excluded.
+fn should_export(change: &Change, all_changes: &[Change], excluded: &[PathBuf]) -> bool {
+    if !excluded.contains(&change.path) {
+        return true;
+    }
+    all_changes
+        .iter()
+        .any(|other| !excluded.contains(&other.path) && other.path.starts_with(&change.path))
 }
 
 fn add_change(
@@ -52,19 +57,21 @@ fn add_change(
     if change.kind == ChangeKind::Removed {
         return archive.add_whiteout(name);
     }
-    let reject =
-        |reason: String| Err(io::Error::other(format!("{}: {reason}", change.path.display())));
+
+    let path = change.path.display();
     if name.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT_PREFIX)) {
-        return reject("file names starting with .wh. are not allowed in images".to_owned());
+        let message = format!("{path}: file names starting with .wh. are not allowed in images");
+        return Err(io::Error::other(message));
     }
+
     let inode = upper.open_path(&change.path)?;
     let meta = inode.metadata();
     // A sparse file uses little disk space here but takes its full size in a layer.
     if meta.is_file() && meta.len() > MAX_BLOB_SIZE {
-        return reject(format!(
-            "file size of {} bytes exceeds the maximum layer size of {MAX_BLOB_SIZE} bytes",
+        return Err(io::Error::other(format!(
+            "{path}: file size of {} bytes exceeds the maximum layer size of {MAX_BLOB_SIZE} bytes",
             meta.len()
-        ));
+        )));
     }
     archive.add(name, &inode)
 }

@@ -29,6 +29,7 @@ impl UpperDir {
     pub fn open_path(&self, path: &Path) -> io::Result<Inode> {
         let path = path.strip_prefix("/").unwrap_or(path);
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
         let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         Inode::new(openat2(&self.0, path, flags, Mode::empty(), resolve)?)

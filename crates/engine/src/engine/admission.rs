@@ -25,7 +25,10 @@ impl Engine {
     pub async fn admit_container(&self, container: &ContainerState) -> Result<(), EngineError> {
         let options = AdmissionOptions { skip_warnings: true, ..AdmissionOptions::default() };
         let violations = self.find_violations(container, &options).await?;
-        let enforced = violations.into_iter().map(|(_, found)| found).find(|v| v.is_enforced);
+        let enforced = violations
+            .into_iter()
+            .map(|(_, violation)| violation)
+            .find(|violation| violation.is_enforced);
         self.images().enforce(enforced).map(drop).map_err(EngineError::Image)
     }
 
@@ -38,10 +41,13 @@ impl Engine {
         if container.owner() != Owner::User || container.is_build() {
             return Ok(Vec::new());
         }
+
         let mut violations = Vec::new();
         for (name, id) in images_of(container) {
             let violation = self.images().find_violation(name, id, None, options).await;
-            violations.extend(violation.map_err(EngineError::Image)?.map(|v| (name.to_owned(), v)));
+            if let Some(violation) = violation.map_err(EngineError::Image)? {
+                violations.push((name.to_owned(), violation));
+            }
         }
         Ok(violations)
     }

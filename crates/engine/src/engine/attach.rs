@@ -39,6 +39,8 @@ impl Engine {
     pub async fn attach(&self, id: &str) -> Result<Attachment, EngineError> {
         let entry = self.find_entry(id)?;
         let (sender, call) = oneshot::channel();
+
+        // Without a shim, the connection is opened when the container is next set up.
         let mut sender = Some(sender);
         {
             let mut live = entry.live();
@@ -47,11 +49,14 @@ impl Engine {
                 live.attach_waiters.extend(sender.take());
             }
         }
+
         if let Some(sender) = sender {
             // Cannot fail because the receiver is still in scope.
             let _ = sender.send(self.open_attach(&entry).await?);
         }
-        let (spool, dir) = (Arc::new(Spool::default()), self.container_dir(&entry.id));
+
+        let spool = Arc::new(Spool::default());
+        let dir = self.container_dir(&entry.id);
         let (input_tx, input) = oneshot::channel();
         let writer = spool.clone();
         // Start reading immediately, because the shim blocks on clients that do not read.
@@ -61,6 +66,7 @@ impl Engine {
             let _ = input_tx.send(call.descriptors.pop());
             spool_output(call, writer, dir).await;
         });
+
         let output = Output { spool, _reader: AbortOnDropHandle::new(reader) };
         Ok(Attachment { entry, input, output })
     }

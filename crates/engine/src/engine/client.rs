@@ -9,6 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recv, recvmsg};
+use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
@@ -70,6 +71,7 @@ impl ShimCall {
             let short_path = format!("/proc/self/fd/{}/{}", dir.as_raw_fd(), file::SOCKET);
             UnixStream::connect(short_path).await?
         };
+
         let mut line = serde_json::to_vec(request).map_err(io::Error::from)?;
         line.push(b'\n');
         stream.write_all(&line).await?;
@@ -115,6 +117,7 @@ impl ShimCall {
             }
             Ok(received.bytes)
         };
+
         match stream.async_io(Interest::READABLE, receive).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             count => Ok(count),
@@ -127,14 +130,14 @@ impl ShimCall {
         let received = self.recv_header(&mut header).await?;
         self.stream.read_exact(&mut header[received..]).await?;
         let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]) as usize;
-        let kind = FrameKind::from_byte(header[0]).filter(|_| length <= MAX_FRAME_SIZE);
-        let Some(kind) = kind else {
-            let error = io::Error::new(io::ErrorKind::InvalidData, "unknown frame");
-            return Err(error.into());
+        let kind = match FrameKind::from_byte(header[0]) {
+            Some(kind) if length <= MAX_FRAME_SIZE => kind,
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unknown frame").into()),
         };
+
         let mut payload = vec![0; length];
         self.stream.read_exact(&mut payload).await?;
-        let json_error = |error: serde_json::Error| CallError::Disconnected(error.into());
+
         Ok(match kind {
             FrameKind::Ok => {
                 self.pid = payload.try_into().ok().map(i32::from_le_bytes);
@@ -142,19 +145,15 @@ impl ShimCall {
             }
             FrameKind::Output => Response::Stdout(payload),
             FrameKind::Stderr => Response::Stderr(payload),
-            FrameKind::Exit => {
-                Response::Exit(serde_json::from_slice(&payload).map_err(json_error)?)
-            }
-            FrameKind::State => {
-                Response::State(serde_json::from_slice(&payload).map_err(json_error)?)
-            }
-            FrameKind::Error => {
-                return Err(CallError::Rejected(
-                    serde_json::from_slice(&payload).map_err(json_error)?,
-                ));
-            }
+            FrameKind::Exit => Response::Exit(parse_payload(&payload)?),
+            FrameKind::State => Response::State(parse_payload(&payload)?),
+            FrameKind::Error => return Err(CallError::Rejected(parse_payload(&payload)?)),
         })
     }
+}
+
+fn parse_payload<T: DeserializeOwned>(payload: &[u8]) -> io::Result<T> {
+    Ok(serde_json::from_slice(payload)?)
 }
 
 /// Retries `attempt` while the daemon is out of file descriptors or memory, so that a running container is not mistaken
@@ -164,13 +163,9 @@ where
     F: Future<Output = Result<T, CallError>>,
 {
     let start = Instant::now();
-    let is_transient = |error: &io::Error| {
-        let is_busy = error.kind() == io::ErrorKind::WouldBlock;
-        is_resource_exhausted(error) || (is_busy && start.elapsed() < RESPONSE_TIMEOUT)
-    };
     loop {
         match attempt().await {
-            Err(CallError::Disconnected(error)) if is_transient(&error) => {
+            Err(CallError::Disconnected(error)) if is_transient(&error, start.elapsed()) => {
                 tracing::warn!(
                     error = %swarm_disk::ErrorDisplay(&error),
                     "failed to send request to shim; retrying"
@@ -180,6 +175,11 @@ where
             result => return result,
         }
     }
+}
+
+fn is_transient(error: &io::Error, elapsed: Duration) -> bool {
+    let is_backlog_full = error.kind() == io::ErrorKind::WouldBlock;
+    is_resource_exhausted(error) || (is_backlog_full && elapsed < RESPONSE_TIMEOUT)
 }
 
 fn is_resource_exhausted(error: &io::Error) -> bool {
@@ -196,8 +196,10 @@ pub async fn send_request(run_dir: &Path, request: &Request) -> Result<Response,
 pub async fn with_timeout<T>(
     exchange: impl Future<Output = Result<T, CallError>>,
 ) -> Result<T, CallError> {
-    let timed_out = |_| Err(io::Error::from(io::ErrorKind::TimedOut).into());
-    tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await.unwrap_or_else(timed_out)
+    match tokio::time::timeout(RESPONSE_TIMEOUT, exchange).await {
+        Ok(result) => result,
+        Err(_) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
+    }
 }
 
 #[cfg(test)]

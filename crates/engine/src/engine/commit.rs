@@ -26,6 +26,7 @@ impl Engine {
     ) -> Result<Image, EngineError> {
         let container = self.inspect(id)?;
         let pause = pause && container.phase == Phase::Running && !container.is_paused;
+
         let engine = self.clone();
         // Spawn a task so that the container is unpaused even if the caller is canceled.
         let task = tokio::spawn(async move {
@@ -83,13 +84,16 @@ impl Engine {
     ) -> Result<Image, EngineError> {
         let image = self.images().get(&record.image_id).await.map_err(EngineError::Image)?;
         let config = effective_config(&record.spec, image.config.clone());
+
         let origin = &mut new_image.origin;
         origin.container.clone_from(&record.id);
         origin.parent.clone_from(&image.id);
         origin.container_config = serde_json::to_value(&config).unwrap_or_default();
         origin.container_config["Image"] = record.spec.image.as_str().into();
         new_image.config = new_image.config.with_defaults(config);
-        let (plan, created_by) = (record.plan.clone(), record.plan.args.join(" "));
+
+        let created_by = record.plan.args.join(" ");
+        let plan = record.plan.clone();
         let write = move |output| layer::write(&plan, output, &[], None);
         self.images().derive(&image, new_image, created_by, write).await.map_err(EngineError::Image)
     }
@@ -97,22 +101,23 @@ impl Engine {
 
 /// Returns the container's effective configuration as an image config.
 fn effective_config(spec: &ContainerSpec, image: ImageConfig) -> ImageConfig {
-    let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let overrides = ImageConfig {
-        user: text(&spec.user),
+        user: spec.user.clone().unwrap_or_default(),
         env: spec.env.clone(),
         entrypoint: spec.entrypoint.clone().unwrap_or_default(),
         cmd: spec.cmd.clone(),
-        working_dir: text(&spec.workdir),
+        working_dir: spec.workdir.clone().unwrap_or_default(),
         labels: spec.labels.clone(),
-        stop_signal: text(&spec.stop_signal),
+        stop_signal: spec.stop_signal.clone().unwrap_or_default(),
         healthcheck: spec.healthcheck.as_ref().map(Into::into),
         ..ImageConfig::default()
     };
+
     let clears_entrypoint = spec.entrypoint.as_ref().is_some_and(Vec::is_empty);
     let mut merged = overrides.with_defaults(image);
     if clears_entrypoint {
-        (merged.entrypoint, merged.cmd) = (Vec::new(), spec.cmd.clone());
+        merged.entrypoint = Vec::new();
+        merged.cmd = spec.cmd.clone();
     }
     merged
 }

@@ -26,9 +26,12 @@ use crate::plan::{
     file,
 };
 use crate::profile;
-use crate::spec::{ContainerSpec, Owner, Seccomp, SecretEnv, SecretFile};
+use crate::spec::{ContainerSpec, Owner, Seccomp, SecretEnv, SecretFile, UnmappedId};
 use crate::state::Record;
 use crate::{Container, EngineError, Phase, cdi, cgroup};
+
+/// File in the container directory that receives the shim's standard error during setup.
+const SHIM_LOG: &str = "shim.log";
 
 /// Root filesystem for a container.
 #[derive(Debug, Clone, Default)]
@@ -55,10 +58,12 @@ impl Engine {
             other => EngineError::Image(other),
         })?;
         let warning = self.admit_image(&spec, &spec.image, &image).await?;
+
         let mut layers = self.inner.images.layer_dirs(&image).await.map_err(EngineError::Image)?;
         layers.reverse();
         self.check_file_owners(&spec, &image).await?;
         super::image_labels::inherit(&mut spec.labels, &image.config.labels);
+
         let rootfs = Rootfs { id: image.id, layers, config: image.config };
         let mut container = self.create_with_rootfs(spec, rootfs).await?;
         container.warnings.extend(warning);
@@ -73,12 +78,18 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let Some(map) = &spec.users else { return Ok(()) };
         let ids = self.inner.images.high_owner_ids(image).await.map_err(EngineError::Image)?;
-        let check_secret =
-            |file: &SecretFile| map.check("a secret or config", file.uid, &[file.gid]);
-        ids.into_iter()
-            .try_for_each(|id| map.check("a file in the image", id, &[id]))
-            .and_then(|()| spec.files.iter().try_for_each(check_secret))
-            .map_err(|message| EngineError::UserNamespace { container: spec.name.clone(), message })
+        let unmapped = |error: UnmappedId| EngineError::UserNamespace {
+            container: spec.name.clone(),
+            message: error.to_string(),
+        };
+
+        for id in ids {
+            map.check("a file in the image", id, &[id]).map_err(unmapped)?;
+        }
+        for file in &spec.files {
+            map.check("a secret or config", file.uid, &[file.gid]).map_err(unmapped)?;
+        }
+        Ok(())
     }
 
     /// Creates a container from a root filesystem that does not have to be in the image store.
@@ -88,11 +99,13 @@ impl Engine {
         rootfs: Rootfs,
     ) -> Result<Container, EngineError> {
         swarm_disk::check_space(&self.inner.config.root, Level::Full)?;
+
         let mut id = spec.id_prefix.clone() + &hex::encode(rand::random::<[u8; 32]>());
         id.truncate(64);
         if spec.name.is_empty() {
             spec.name = id[..12].to_owned();
         }
+
         let name = spec.name.clone();
         self.reserve_name(&name, &id)?;
         let result = self.create_entry(&id, spec, rootfs).await;
@@ -124,20 +137,26 @@ impl Engine {
         let images = self.find_mounted_images(&spec, &mut warnings).await?;
         let volumes = self.create_plugin_volumes(id, &mut spec, &rootfs.config).await?;
         let volumes = ContainerVolumes { images, ..volumes };
-        let (engine, id) = (self.clone(), id.to_owned());
-        let prepare = move || engine.prepare_record(&id, spec, rootfs, volumes);
-        let pending = spawn_blocking(prepare).await??;
+
+        let engine = self.clone();
+        let id = id.to_owned();
+        let pending =
+            spawn_blocking(move || engine.prepare_record(&id, spec, rootfs, volumes)).await??;
+
         let _setting_up = self.inner.setting_up.insert(&pending.record.id);
         let record = pending.record.clone();
         // The record is the last file, because a directory without a record denotes an incomplete container.
         let pid = match record.spec.owner {
             Owner::Task => Some(self.set_up_task(pending).await?),
             Owner::User | Owner::Plugin => {
-                self.write_record(pending.record).await.map(|()| None)?
+                self.write_record(pending.record).await?;
+                None
             }
         };
+
         let entry = Arc::new(ContainerEntry::new(Arc::unwrap_or_clone(record), Phase::Created));
         entry.live().pid = pid;
+
         self.register(entry.clone());
         emit(&self.inner.events, &entry, ContainerAction::Create);
         if pid.is_some() {
@@ -156,6 +175,7 @@ impl Engine {
             let (spawned, written) = tokio::join!(spawn, write);
             return written.and(spawned);
         }
+
         // The record is the only reference to the mounts of plugin volumes.
         write.await?;
         let mounts = self.mount_plugin_volumes(&record).await?;
@@ -168,8 +188,11 @@ impl Engine {
     pub(super) async fn discard_incomplete(&self, id: &str, name: &str) {
         self.table().ids_by_name.remove(name);
         self.inner.volumes.release(id).await;
-        let (dir, run_dir) = (self.container_dir(id), self.run_dir(id));
-        let (engine, id) = (self.clone(), id.to_owned());
+
+        let dir = self.container_dir(id);
+        let run_dir = self.run_dir(id);
+        let engine = self.clone();
+        let id = id.to_owned();
         let cleanup = spawn_blocking(move || {
             let cgroup = engine.orphan_cgroup(&id);
             engine.remove_pending_volumes(&dir);
@@ -180,6 +203,7 @@ impl Engine {
             }
             cgroup::remove(&cgroup).map_err(EngineError::io("remove cgroup"))
         });
+
         if let Err(error) = cleanup.await.unwrap_or_else(|error| Err(error.into())) {
             tracing::warn!(
                 container = name, %error,
@@ -190,11 +214,10 @@ impl Engine {
 
     /// Returns the cgroup of a container that has no record. The shim stores the path in the run directory.
     pub(super) fn orphan_cgroup(&self, id: &str) -> String {
-        let stored =
-            fs::read_to_string(self.run_dir(id).join(swarm_shim::runtime::CGROUP_FILE)).ok();
-        stored
-            .filter(|path| path.ends_with(id))
-            .unwrap_or_else(|| self.cgroups().default_cgroup(id))
+        match fs::read_to_string(self.run_dir(id).join(swarm_shim::runtime::CGROUP_FILE)) {
+            Ok(path) if path.ends_with(id) => path,
+            _ => self.cgroups().default_cgroup(id),
+        }
     }
 
     /// Applies a change of `--cgroup-driver` to a stopped container, unless its parent cgroup
@@ -217,26 +240,22 @@ impl Engine {
         mut volumes: ContainerVolumes,
     ) -> Result<PendingContainer, EngineError> {
         let name = spec.name.clone();
-        let invalid = |message| EngineError::InvalidSpec { container: name.clone(), message };
-        resolve::validate(&spec).map_err(&invalid)?;
-        if spec.owner == Owner::Task {
-            super::devices::check_sources(&spec).map_err(&invalid)?;
-        }
-        self.configure_log(&mut spec).map_err(&invalid)?;
-        let cdi_edits = self.cdi_edits(&spec)?;
         let image = &rootfs.config;
-        let stop_signal_name =
-            spec.stop_signal.clone().unwrap_or_else(|| image.stop_signal.clone());
-        let stop_signal = if stop_signal_name.is_empty() {
-            Ok(libc::SIGTERM)
-        } else {
-            crate::parse_signal(&stop_signal_name)
-        };
-        let stop_signal = stop_signal.map_err(&invalid)?;
+
+        resolve::validate(&spec).map_err(EngineError::invalid_spec(&name))?;
+        if spec.owner == Owner::Task {
+            super::devices::check_sources(&spec).map_err(EngineError::invalid_spec(&name))?;
+        }
+        self.configure_log(&mut spec)?;
+        let cdi_edits = self.cdi_edits(&spec)?;
+        let stop_signal =
+            resolve::stop_signal(&spec, image).map_err(EngineError::invalid_spec(&name))?;
+
         self.claim_volumes(id, &spec)?;
         let mounts = self.resolve_mounts(id, &spec, image, &mut volumes)?;
-        let dir = self.container_dir(id);
+
         let plan = self.build_plan(id, &spec, &rootfs, mounts)?;
+
         let secret_files = std::mem::take(&mut spec.files);
         let secret_env = std::mem::take(&mut spec.secret_env);
         let metadata = spec.metadata.take();
@@ -256,13 +275,17 @@ impl Engine {
             metadata,
             was_set_up: false,
         };
+
         self.resolve_log_attributes(&mut record)?;
+
         let run_dir = self.run_dir(id);
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         if record.spec.owner == Owner::Task {
             self.prepare_ipc(&mut record)?;
             ipc::mount_shm(&record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
         }
+
+        let dir = self.container_dir(id);
         swarm_disk::with_reserved_space(&dir, || write_files(&record, &dir))
             .map_err(EngineError::io(format!("create container {name}")))?;
         Ok(PendingContainer { record: Arc::new(record), secret_files, secret_env })
@@ -286,26 +309,32 @@ impl Engine {
         rootfs: &Rootfs,
         mounts: Vec<PlanMount>,
     ) -> Result<Plan, EngineError> {
-        let (name, image) = (spec.name.clone(), &rootfs.config);
-        let invalid = |message| EngineError::InvalidSpec { container: spec.name.clone(), message };
+        let name = &spec.name;
+        let image = &rootfs.config;
         let hostname = spec.effective_hostname(id).to_owned();
-        let capabilities = resolve::capabilities(spec, cgroup::supports_device_limits());
-        let capabilities = capabilities.map_err(&invalid)?;
-        let cgroup = self.cgroups().container_cgroup(&spec.cgroup_parent, id);
+        let capabilities = resolve::capabilities(spec, cgroup::supports_device_limits())
+            .map_err(EngineError::invalid_spec(name))?;
+        let cgroup = self
+            .cgroups()
+            .container_cgroup(&spec.cgroup_parent, id)
+            .map_err(EngineError::invalid_spec(name))?;
+        let args = resolve::args(spec, image).map_err(EngineError::invalid_spec(name))?;
+        let workdir = resolve::workdir(spec, image).map_err(EngineError::invalid_spec(name))?;
+
         let runtime = self.runtime_config();
         let shm_size = spec.shm_size.or(runtime.default_shm_size);
         Ok(Plan {
             id: id.to_owned(),
-            name,
+            name: name.clone(),
             layers: rootfs.layers.clone(),
             dir: self.container_dir(id),
             writable_layer: spec.writable_layer.clone(),
             seccomp_dir: self.inner.config.root.join("filters"),
-            cgroup: cgroup.map_err(|error| invalid(error.to_string()))?,
-            args: resolve::args(spec, image).map_err(&invalid)?,
+            cgroup,
+            args,
             env: resolve::env(spec, image, &hostname),
             run_env: Vec::new(),
-            workdir: resolve::workdir(spec, image).map_err(&invalid)?,
+            workdir,
             user: spec.user.clone().unwrap_or_else(|| image.user.clone()),
             groups: spec.groups.clone(),
             hostname,
@@ -355,6 +384,7 @@ impl Engine {
             Seccomp::Unconfined => return Ok(SeccompFilter::None),
             Seccomp::Profile(text) => text,
         };
+
         let name = hex::encode(digest(&SHA256, text.as_bytes()));
         let dir = self.inner.config.root.join("filters");
         fs::create_dir_all(&dir)
@@ -378,15 +408,19 @@ impl Engine {
     ) -> Result<i32, EngineError> {
         let context = format!("start shim for container {}", record.name);
         let io_error = |error| EngineError::io(context.clone())(error);
+        let dir = self.container_dir(&record.id);
+        let run_dir = self.run_dir(&record.id);
+
+        let engine = self.clone();
         let cgroup_path = record.plan.cgroup.clone();
-        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
-        let (engine, log_path) = (self.clone(), dir.join("shim.log"));
+        let log_path = dir.join(SHIM_LOG);
         let prepared = spawn_blocking(move || {
             cgroup::prepare_ancestors(&cgroup_path)?;
             engine.shim_binary().map(|shim| (shim, fs::File::create(log_path)))
         });
         let (shim, stderr_log) = prepared.await??;
         let stderr_log = stderr_log.map_err(io_error)?;
+
         let log_limits = record.spec.log;
         let mut child = tokio::process::Command::new(shim.path())
             .arg0(&self.inner.config.shim_path)
@@ -402,6 +436,7 @@ impl Engine {
             .stderr(stderr_log)
             .spawn()
             .map_err(io_error)?;
+
         if let Some(mut input) = child.stdin.take() {
             // This fails if the shim exited early, in which case its report contains the reason.
             let sent = super::secrets::send_secrets(&mut input, &secret_env, &files).await;
@@ -410,30 +445,33 @@ impl Engine {
                 let _ = input.write_all(trailer).await;
             }
         }
+
         let mut report = Vec::new();
         if let Some(mut output) = child.stdout.take() {
             output.read_to_end(&mut report).await.map_err(io_error)?;
         }
         // Dropping the handle does not kill the shim. The runtime reaps the process later.
         drop(child);
-        let container = record.name.clone();
-        match serde_json::from_slice(&report) {
-            Ok(SetupReport::Created { pid }) => Ok(pid),
-            Ok(SetupReport::Failed { message, code: 0 }) => {
-                Err(EngineError::Shim { container, message })
-            }
-            Ok(SetupReport::Failed { message, code: USERNS_ERROR_CODE }) => {
-                Err(EngineError::UserNamespace { container, message })
-            }
-            Ok(SetupReport::Failed { message, code }) => {
-                Err(EngineError::NotExecutable { container, message, code })
-            }
-            Err(_) => {
-                let log = fs::read_to_string(dir.join("shim.log")).unwrap_or_default();
-                let message = format!("shim exited without a report: {}", log.trim());
-                Err(EngineError::Shim { container, message })
-            }
-        }
+
+        parse_report(&report, record.name.clone(), &dir)
+    }
+}
+
+/// Returns the PID of the main process from the report of the shim that sets up `dir`.
+fn parse_report(report: &[u8], container: String, dir: &Path) -> Result<i32, EngineError> {
+    let Ok(report) = serde_json::from_slice(report) else {
+        let log = fs::read_to_string(dir.join(SHIM_LOG)).unwrap_or_default();
+        let message = format!("shim exited without a report: {}", log.trim());
+        return Err(EngineError::Shim { container, message });
+    };
+
+    match report {
+        SetupReport::Created { pid } => Ok(pid),
+        SetupReport::Failed { message, code } => Err(match code {
+            0 => EngineError::Shim { container, message },
+            USERNS_ERROR_CODE => EngineError::UserNamespace { container, message },
+            _ => EngineError::NotExecutable { container, message, code },
+        }),
     }
 }
 
@@ -441,6 +479,7 @@ impl Engine {
 pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(file::LOG))?;
     super::logs::write_settings(record, dir)?;
+
     overwrite(&dir.join("hostname"), format!("{}\n", record.plan.hostname))?;
     overwrite(&dir.join("hosts"), hosts_file(&record.spec, &record.plan))?;
     let resolv = match &record.spec.resolv_conf {
@@ -448,6 +487,7 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
         None => fs::read_to_string(resolv_conf::HOST_PATH).unwrap_or_default(),
     };
     overwrite(&dir.join(resolv_conf::FILE_NAME), resolv)?;
+
     // These files are not synced: they are written again when the container is set up after a reboot.
     overwrite(&dir.join(file::PLAN), serde_json::to_vec(&record.plan_with_cdi_edits())?)
 }

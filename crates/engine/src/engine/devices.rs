@@ -1,27 +1,60 @@
 //! Selects and checks the devices that a container spec requests.
 
+use std::io;
+use std::path::PathBuf;
+
 use crate::plan::Devices;
 use crate::profile::device::{expand, resolve_node};
 use crate::spec::{ContainerSpec, Device, DeviceFile, DeviceRule};
 
-/// Path, major number and minor number of the TUN/TAP device.
-const TUN: (&str, u32, u32) = ("/dev/net/tun", 10, 200);
+const TUN_PATH: &str = "/dev/net/tun";
+const TUN_MAJOR: u32 = 10;
+const TUN_MINOR: u32 = 200;
+
+/// A requested device that cannot be added. The message is Docker's.
+#[derive(Debug, thiserror::Error)]
+#[error("error gathering device information while adding custom device \"{path}\": {source}")]
+pub struct DeviceError {
+    path: PathBuf,
+    source: DeviceProblem,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum DeviceProblem {
+    #[error("no such file or directory")]
+    Missing,
+    #[error("not a device node")]
+    NotADevice,
+    #[error("{0} must be under /dev")]
+    TargetOutsideDev(PathBuf),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
 
 /// Returns the devices of a container that has `capabilities`.
 ///
 /// VPN images create the TUN device themselves, which Docker allows. Using it requires `CAP_NET_ADMIN`. A process in a user
 /// namespace cannot create device nodes, so such a container gets the node in advance.
 pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
-    let (mut devices, mut rules) = (spec.devices.clone(), spec.device_rules.clone());
+    let mut devices = spec.devices.clone();
     if spec.privileged {
         return Devices::All(devices);
     }
+
+    let mut rules = spec.device_rules.clone();
     if capabilities.iter().any(|name| name == "CAP_NET_ADMIN") {
-        let (path, major, minor, access) = (TUN.0, Some(TUN.1), Some(TUN.2), "rwm".to_owned());
+        let major = Some(TUN_MAJOR);
+        let minor = Some(TUN_MINOR);
+        let access = "rwm".to_owned();
         if spec.users.is_some() {
-            let (kind, mode) = (Some('c'), Some(0o666));
-            let file = DeviceFile { kind, major, minor, mode, ..DeviceFile::default() };
-            devices.push(Device { source: path.into(), target: path.into(), access, file });
+            let file = DeviceFile {
+                kind: Some('c'),
+                major,
+                minor,
+                mode: Some(0o666),
+                ..DeviceFile::default()
+            };
+            devices.push(Device { source: TUN_PATH.into(), target: TUN_PATH.into(), access, file });
         } else {
             rules.push(DeviceRule { kind: 'c', major, minor, access });
         }
@@ -31,24 +64,26 @@ pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
 
 /// Fails if a requested device is missing on the host or has an invalid target. As in Docker, a privileged container has all
 /// devices at their host paths, so such requests are not checked. Performs blocking I/O.
-pub fn check_sources(spec: &ContainerSpec) -> Result<(), String> {
-    let requested = spec.devices.iter().filter(|d| !spec.privileged || d.source != d.target);
-    for device in requested {
-        let reason = match device.source.try_exists() {
-            Ok(true) if expand(device).iter().any(|d| resolve_node(d).is_some()) => {
-                if device.target.starts_with("/dev") {
-                    continue;
-                }
-                format!("{} must be under /dev", device.target.display())
-            }
-            Ok(true) => "not a device node".to_owned(),
-            Ok(false) => "no such file or directory".to_owned(),
-            Err(error) => error.to_string(),
-        };
-        let path = device.source.display();
-        return Err(format!(
-            "error gathering device information while adding custom device \"{path}\": {reason}"
-        ));
+pub fn check_sources(spec: &ContainerSpec) -> Result<(), DeviceError> {
+    for device in &spec.devices {
+        if spec.privileged && device.source == device.target {
+            continue;
+        }
+        check_device(device)
+            .map_err(|source| DeviceError { path: device.source.clone(), source })?;
+    }
+    Ok(())
+}
+
+fn check_device(device: &Device) -> Result<(), DeviceProblem> {
+    if !device.source.try_exists()? {
+        return Err(DeviceProblem::Missing);
+    }
+    if !expand(device).iter().any(|file| resolve_node(file).is_some()) {
+        return Err(DeviceProblem::NotADevice);
+    }
+    if !device.target.starts_with("/dev") {
+        return Err(DeviceProblem::TargetOutsideDev(device.target.clone()));
     }
     Ok(())
 }
@@ -68,7 +103,7 @@ mod tests {
         let check = |privileged, source, target| {
             let devices = vec![device(source, target)];
             let spec = ContainerSpec { privileged, devices, ..ContainerSpec::default() };
-            check_sources(&spec).err().unwrap_or_default()
+            check_sources(&spec).err().map(|error| error.to_string()).unwrap_or_default()
         };
         assert_eq!(check(false, "/dev/null", "/dev/x"), "");
         assert_eq!(check(true, "/dev/missing", "/dev/missing"), "");

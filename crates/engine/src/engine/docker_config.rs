@@ -63,6 +63,7 @@ fn try_write(record: &Record, dir: &Path) -> io::Result<()> {
         name: &format!("/{}", record.name),
         driver: "overlay2",
     })?;
+
     write_if_changed(&dir.join(CONFIG_FILE), &json)?;
     write_if_changed(&dir.join(MOUNT_ID_FILE), id.as_bytes())?;
     match symlink("upper", dir.join(DIFF_LINK)) {

@@ -73,6 +73,7 @@ pub(super) fn emit(
     if events.receiver_count() == 0 || entry.is_plugin() {
         return;
     }
+
     let record = &entry.record();
     // This fails only if the last subscriber was just dropped.
     let _ = events.send(ContainerEvent {

@@ -143,6 +143,7 @@ impl Engine {
             Ok(call)
         };
         let mut call = with_timeout(handshake).await.map_err(|error| call_error(&entry, error))?;
+
         let fds = std::mem::take(&mut call.descriptors);
         Session::new(entry.name(), Process::Shim(call), fds, has_terminal)
     }
@@ -157,26 +158,26 @@ impl Session {
         fds: Vec<OwnedFd>,
         has_terminal: bool,
     ) -> Result<(Self, SessionInput), EngineError> {
-        let mut fds = fds
+        let streams = fds
             .into_iter()
             .map(register_fd)
             .collect::<std::io::Result<Vec<_>>>()
-            .map_err(EngineError::io(format!("open exec streams in container {container}")))?
-            .into_iter();
-        let outputs = if has_terminal { [fds.next(), None] } else { [fds.next(), fds.next()] };
-        let terminal = outputs[0].clone().filter(|_| has_terminal);
-        let terminal = terminal.map(SessionTerminal);
-        let input = SessionInput { pipe: fds.next(), terminal };
-        Ok((
-            Self {
-                process,
-                outputs,
-                exit_status: None,
-                drain_limits: [MAX_DRAIN_SIZE; 2],
-                container,
-            },
-            input,
-        ))
+            .map_err(EngineError::io(format!("open exec streams in container {container}")))?;
+
+        let mut streams = streams.into_iter();
+        let stdout = streams.next();
+        let stderr = if has_terminal { None } else { streams.next() };
+        let terminal = if has_terminal { stdout.clone().map(SessionTerminal) } else { None };
+        let input = SessionInput { pipe: streams.next(), terminal };
+
+        let session = Self {
+            process,
+            outputs: [stdout, stderr],
+            exit_status: None,
+            drain_limits: [MAX_DRAIN_SIZE; 2],
+            container,
+        };
+        Ok((session, input))
     }
 
     /// Returns the host PID of the command, if the shim reported it.
@@ -222,15 +223,16 @@ impl Session {
 
     /// Returns the output that remains after the exit, followed by the exit event.
     fn drain(&mut self) -> SessionEvent {
-        let outputs = self.outputs.iter_mut().zip(&mut self.drain_limits);
-        for ((output, remaining), stream) in outputs.zip([LogStream::Stdout, LogStream::Stderr]) {
-            let readable = output.as_ref().filter(|_| *remaining > 0);
-            let bytes = readable.and_then(|open| try_read(open.get_ref()).ok()).unwrap_or_default();
-            if !bytes.is_empty() {
-                *remaining = remaining.saturating_sub(bytes.len());
+        for (index, stream) in [LogStream::Stdout, LogStream::Stderr].into_iter().enumerate() {
+            if self.drain_limits[index] > 0
+                && let Some(output) = &self.outputs[index]
+                && let Ok(bytes) = try_read(output.get_ref())
+                && !bytes.is_empty()
+            {
+                self.drain_limits[index] = self.drain_limits[index].saturating_sub(bytes.len());
                 return SessionEvent::Output(stream, bytes);
             }
-            *output = None;
+            self.outputs[index] = None;
         }
         SessionEvent::Exited(self.exit_status.clone().unwrap_or_default())
     }
@@ -250,6 +252,7 @@ impl SessionInput {
     pub async fn write(&mut self, mut bytes: &[u8]) {
         let terminal = self.terminal.as_ref().map(|terminal| &terminal.0);
         let Some(stream) = self.pipe.as_ref().or(terminal) else { return };
+
         while !bytes.is_empty() {
             let Ok(mut ready) = stream.writable().await else { return };
             match ready.try_io(|fd| Ok(rustix::io::write(fd.get_ref(), bytes)?)) {

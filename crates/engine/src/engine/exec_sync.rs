@@ -47,6 +47,7 @@ impl Engine {
         let command = Command { args, env, workdir, user, privileged: false };
         reject_nul_bytes(&entry.record().name, &command)?;
         let request = Request::Exec(command);
+
         let limit = if spec.max_output == 0 { DEFAULT_MAX_OUTPUT } else { spec.max_output };
         let mut output = Vec::new();
         let run_dir = self.run_dir(&entry.id);
@@ -87,6 +88,7 @@ async fn collect_output(
         call = ShimCall::open(run_dir, request) => call?,
         () = &mut expiry => return Ok(None),
     };
+
     loop {
         let response = tokio::select! {
             biased;

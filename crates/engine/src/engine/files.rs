@@ -100,6 +100,7 @@ impl Engine {
         let container = entry.name();
         let io_error =
             |error| EngineError::io(format!("open files of container {container}"))(error);
+
         let engine = self.clone();
         let cgroup_path = entry.record().plan.cgroup.clone();
         let shim = spawn_blocking(move || {
@@ -107,6 +108,7 @@ impl Engine {
             engine.shim_binary()
         });
         let shim = shim.await??;
+
         let mounts = self.mount_plugin_volumes(&entry.record()).await?;
         let action = serde_json::to_string(action).map_err(|error| io_error(error.into()))?;
         let mut child = tokio::process::Command::new(shim.path())
@@ -122,6 +124,7 @@ impl Engine {
             .kill_on_drop(true)
             .spawn()
             .map_err(io_error)?;
+
         let mut fds: Vec<OwnedFd> = Vec::new();
         if let Some(output) = child.stdout.take() {
             fds.push(output.into_owned_fd().map_err(io_error)?);
@@ -132,6 +135,7 @@ impl Engine {
         if let Some(input) = child.stdin.take() {
             fds.push(input.into_owned_fd().map_err(io_error)?);
         }
+
         let process =
             Process::Helper { child: Box::new(child), _mounts: mounts, _start_guard: guard };
         Session::new(container, process, fds, false)
@@ -140,7 +144,8 @@ impl Engine {
     /// Returns the container's filesystem changes relative to its image, sorted by path.
     pub async fn changes(&self, id: &str) -> Result<Vec<Change>, EngineError> {
         let record = self.find_entry(id)?.record();
-        let compare = move || changes(&record.plan).map_err(EngineError::io("compare files"));
-        spawn_blocking(compare).await?
+        spawn_blocking(move || changes(&record.plan))
+            .await?
+            .map_err(EngineError::io("compare files"))
     }
 }

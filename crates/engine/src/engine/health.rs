@@ -2,7 +2,7 @@
 //! derives the health state from the results.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use swarm_image::excerpt;
@@ -10,7 +10,7 @@ use swarm_shim::exit::now_nanos;
 use tokio::time::Instant;
 
 use super::events::{ContainerAction, emit};
-use super::{ContainerEntry, Engine};
+use super::{ContainerEntry, Engine, Inner};
 use crate::spec::{ExecResult, ExecSpec, Healthcheck};
 use crate::{CheckResult, EngineError, HealthLog, HealthState, Phase};
 
@@ -37,42 +37,19 @@ impl Engine {
         let Some(check) = entry.record().healthcheck.clone() else { return };
         entry.health.send_replace(HealthState::Starting);
         *entry.health_log.lock() = Arc::default();
-        let (entry, weak_engine) = (entry.clone(), Arc::downgrade(&self.inner));
+
+        let entry = entry.clone();
+        let engine = Arc::downgrade(&self.inner);
         let closed = self.inner.shutdown.clone();
         tokio::spawn(async move {
             let mut phase = entry.phase.subscribe();
-            let checks = async {
-                let mut tracker = HealthTracker::new(&check);
-                if entry.record().spec.eager_health_checks {
-                    tracker.start_eagerly();
-                }
-                loop {
-                    tokio::time::sleep(tracker.next_delay()).await;
-                    // The task must not keep the engine alive.
-                    let Some(inner) = weak_engine.upgrade() else { return };
-                    let engine = Engine { inner };
-                    let Some((failure, result)) = engine.check_unless_paused(&entry, &check).await
-                    else {
-                        continue;
-                    };
-                    let change = tracker.record_result(failure.is_none());
-                    // Store the reason first, because subscribers read it when the state changes.
-                    *entry.health_failure.lock() = failure.unwrap_or_default();
-                    append_log(&entry, tracker.consecutive_failures, result);
-                    if let Some(state) = change
-                        && entry.health.send_replace(state) != state
-                    {
-                        emit(&engine.inner.events, &entry, ContainerAction::Health(state));
-                    }
-                }
-            };
             tokio::select! {
-                () = closed.cancelled() => {}
-                _ = phase.wait_for(|phase| matches!(phase, Phase::Exited(_))) => {
-                    entry.health.send_replace(HealthState::None);
-                }
-                () = checks => {}
-            }
+                            () = closed.cancelled() => {}
+                            _ = phase.wait_for(|phase| matches!(phase, Phase::Exited(_))) => {
+                                entry.health.send_replace(HealthState::None);
+                            }
+            () = run_checks(&engine, &entry, &check) => {}
+                        }
         });
     }
 
@@ -81,7 +58,7 @@ impl Engine {
         &self,
         entry: &ContainerEntry,
         check: &Healthcheck,
-    ) -> Option<(Option<String>, CheckResult)> {
+    ) -> Option<CheckOutcome> {
         let pause_count = entry.live().pause_count;
         if entry.live().is_paused {
             return None;
@@ -90,26 +67,18 @@ impl Engine {
         (entry.live().pause_count == pause_count).then_some(outcome)
     }
 
-    /// Runs the check once and returns the failure reason, if any, with the result. As in Docker, a check that cannot be
-    /// executed has failed.
-    async fn run_check(
-        &self,
-        entry: &ContainerEntry,
-        check: &Healthcheck,
-    ) -> (Option<String>, CheckResult) {
+    /// Runs the check once. As in Docker, a check that cannot be executed has failed.
+    async fn run_check(&self, entry: &ContainerEntry, check: &Healthcheck) -> CheckOutcome {
         let started_at = now_nanos();
         let timeout = or_default(check.timeout, DEFAULT_TIMEOUT);
         let cmd = command_line(&check.test);
         let spec = ExecSpec { cmd, timeout: Some(timeout), ..ExecSpec::default() };
+
         let (failure, code, output) = match self.run_command(entry, spec).await {
-            Ok(result) if result.timed_out => (
-                check_outcome(&result).err(),
-                NO_EXIT_CODE,
-                timeout_output(timeout, &result.output),
-            ),
-            Ok(result) => {
-                (check_outcome(&result).err(), result.code, truncate_output(&result.output))
+            Ok(result) if result.timed_out => {
+                (describe_failure(&result), NO_EXIT_CODE, timeout_output(timeout, &result.output))
             }
+            Ok(result) => (describe_failure(&result), result.code, truncate_output(&result.output)),
             Err(error) => {
                 let reason = match error {
                     EngineError::NotExecutable { message, .. } => message,
@@ -118,7 +87,42 @@ impl Engine {
                 (Some(excerpt(&reason)), NO_EXIT_CODE, reason)
             }
         };
-        (failure, CheckResult { started_at, finished_at: now_nanos(), code, output })
+
+        let result = CheckResult { started_at, finished_at: now_nanos(), code, output };
+        CheckOutcome { failure, result }
+    }
+}
+
+struct CheckOutcome {
+    /// A single line for the user, or `None` if the check passed.
+    failure: Option<String>,
+    result: CheckResult,
+}
+
+/// Runs the check repeatedly and publishes the results. The reference to the engine is weak, so
+/// that the task does not keep it alive.
+async fn run_checks(engine: &Weak<Inner>, entry: &ContainerEntry, check: &Healthcheck) {
+    let mut tracker = HealthTracker::new(check);
+    if entry.record().spec.eager_health_checks {
+        tracker.start_eagerly();
+    }
+
+    loop {
+        tokio::time::sleep(tracker.next_delay()).await;
+        let Some(inner) = engine.upgrade() else { return };
+        let engine = Engine { inner };
+        let Some(outcome) = engine.check_unless_paused(entry, check).await else { continue };
+        let new_state = tracker.record_result(outcome.failure.is_none());
+
+        // Store the reason first, because subscribers read it when the state changes.
+        *entry.health_failure.lock() = outcome.failure.unwrap_or_default();
+        append_log(entry, tracker.consecutive_failures, outcome.result);
+
+        if let Some(state) = new_state
+            && entry.health.send_replace(state) != state
+        {
+            emit(&engine.inner.events, entry, ContainerAction::Health(state));
+        }
     }
 }
 
@@ -168,15 +172,16 @@ fn append_log(entry: &ContainerEntry, failing_streak: u32, result: CheckResult) 
     *log = Arc::new(HealthLog { failing_streak, checks });
 }
 
-/// Returns an error with the exit status and the last output line if the check failed.
-fn check_outcome(result: &ExecResult) -> Result<(), String> {
+/// Returns the exit status and the last output line of a failed check, or `None` if it passed.
+fn describe_failure(result: &ExecResult) -> Option<String> {
     let status = match result {
         ExecResult { timed_out: true, .. } => "timed out".to_owned(),
-        ExecResult { code: 0, .. } => return Ok(()),
+        ExecResult { code: 0, .. } => return None,
         ExecResult { code, .. } => format!("exit code {code}"),
     };
+
     let mut lines = result.output.rsplit(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    Err(match lines.find(|line| !line.is_empty()) {
+    Some(match lines.find(|line| !line.is_empty()) {
         Some(last) => format!("{status}: {}", excerpt(last)),
         None => status,
     })
@@ -256,6 +261,7 @@ impl HealthTracker {
         if self.in_start_period() {
             return None;
         }
+
         self.consecutive_failures += 1;
         (self.consecutive_failures >= self.retries).then_some(HealthState::Unhealthy)
     }
@@ -307,7 +313,7 @@ mod tests {
     fn failure_reason_includes_last_output_line() {
         let describe = |code, timed_out, output: &str| {
             let output = output.as_bytes().to_vec();
-            check_outcome(&ExecResult { code, output, timed_out }).err().unwrap_or_default()
+            describe_failure(&ExecResult { code, output, timed_out }).unwrap_or_default()
         };
         assert_eq!(describe(0, false, "fine\n"), "");
         assert_eq!(describe(7, false, ""), "exit code 7");

@@ -48,7 +48,10 @@ impl HookId {
     }
 
     fn to_result(self, HookOutcome { failure, output }: HookOutcome) -> Result<(), HookError> {
-        failure.map_or(Ok(()), |failure| Err(HookError { hook: self, failure, output }))
+        match failure {
+            Some(failure) => Err(HookError { hook: self, failure, output }),
+            None => Ok(()),
+        }
     }
 }
 
@@ -96,21 +99,25 @@ impl Engine {
         if record.spec.pre_stop.is_empty() || self.unpause_if_paused(entry).await.is_err() {
             return grace_period;
         }
+
         let start = Instant::now();
-        // Tenths of a second are precise enough, and keep the timeout in an error readable.
-        let elapsed = || Duration::from_millis(start.elapsed().as_millis() as u64 / 100 * 100);
-        let remaining = || grace_period.saturating_sub(elapsed());
         for (number, hook) in (1..).zip(&record.spec.pre_stop) {
-            let hook = LifecycleHook { timeout: hook.timeout.min(remaining()), ..hook.clone() };
+            let timeout = hook.timeout.min(remaining_time(grace_period, start));
+            let hook = LifecycleHook { timeout, ..hook.clone() };
             if let Err(error) = self.run_hook(entry, HookId { kind: PRE_STOP, number }, hook).await
             {
                 // The output is omitted, because it may contain secrets.
-                let (container, reason) = (&record.name, &error.failure);
-                tracing::warn!(container, hook = number, %reason, "pre-stop hook failed");
+                tracing::warn!(
+                    container = record.name,
+                    hook = number,
+                    reason = %error.failure,
+                    "pre-stop hook failed"
+                );
                 break;
             }
         }
-        remaining().max(MIN_SIGNAL_PERIOD.min(grace_period))
+
+        remaining_time(grace_period, start).max(MIN_SIGNAL_PERIOD.min(grace_period))
     }
 
     async fn run_hook(
@@ -129,6 +136,7 @@ impl Engine {
             Ok(Err(error)) => HookFailure::NotRun(error.to_string()),
             Err(_) => HookFailure::TimedOut(limit),
         };
+
         // The shim exits with its container, possibly after it has run the hook for another daemon.
         let recorded = self.recorded_outcome(entry, id).await;
         let unknown = HookOutcome { failure: Some(failure), output: String::new() };
@@ -151,4 +159,11 @@ impl Engine {
         let json = tokio::fs::read(self.run_dir(&entry.id).join(id.file_name())).await.ok()?;
         serde_json::from_slice(&json).ok()
     }
+}
+
+/// Returns the rest of a period that began at `start`. Tenths of a second are precise enough, and
+/// keep the timeout in an error readable.
+fn remaining_time(period: Duration, start: Instant) -> Duration {
+    let elapsed = Duration::from_millis(start.elapsed().as_millis() as u64 / 100 * 100);
+    period.saturating_sub(elapsed)
 }

@@ -12,9 +12,14 @@ const LOOPBACK_ENTRIES: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localho
 
 /// Returns the contents of the file. A container on the host network starts with the host's entries. Performs blocking I/O.
 pub(super) fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
-    let host_file =
-        matches!(spec.network, NetworkMode::Host).then(|| fs::read_to_string(HOST_PATH));
-    let mut text = host_file.and_then(Result::ok).unwrap_or_else(|| LOOPBACK_ENTRIES.to_owned());
+    let mut text = if matches!(spec.network, NetworkMode::Host)
+        && let Ok(host_entries) = fs::read_to_string(HOST_PATH)
+    {
+        host_entries
+    } else {
+        LOOPBACK_ENTRIES.to_owned()
+    };
+
     let own_entry =
         spec.address.map(|ip| (ip, own_names(&plan.hostname, plan.domainname.as_deref())));
     for (address, names) in own_entry.iter().chain(&spec.hosts) {
@@ -28,8 +33,10 @@ pub(super) fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
 
 /// Returns the container's full name, which `hostname -f` prints, followed by its short name.
 fn own_names(hostname: &str, domain: Option<&str>) -> String {
-    let full_name =
-        domain.map_or_else(|| hostname.to_owned(), |domain| format!("{hostname}.{domain}"));
+    let full_name = match domain {
+        Some(domain) => format!("{hostname}.{domain}"),
+        None => hostname.to_owned(),
+    };
     match full_name.split_once('.') {
         Some((short_name, _)) => format!("{full_name} {short_name}"),
         None => full_name,

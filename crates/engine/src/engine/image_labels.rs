@@ -11,9 +11,12 @@ const MAX_INHERITED_SIZE: usize = 512 << 10;
 
 /// Adds the image's labels that `labels` does not override. If they exceed the size limit, the largest ones are omitted.
 pub fn inherit(labels: &mut Labels, image_labels: &Labels) {
-    let is_inherited = |key: &str| !key.starts_with(RESERVED_PREFIX) && !labels.contains_key(key);
-    let mut inherited: Vec<_> = image_labels.iter().filter(|(key, _)| is_inherited(key)).collect();
+    let mut inherited: Vec<_> = image_labels
+        .iter()
+        .filter(|(key, _)| !key.starts_with(RESERVED_PREFIX) && !labels.contains_key(*key))
+        .collect();
     inherited.sort_by_key(|(key, value)| key.len() + value.len());
+
     let mut total_size = 0;
     for (key, value) in inherited {
         total_size += key.len() + value.len();

@@ -39,13 +39,14 @@ impl Engine {
     fn shared_ipc(&self, name: &str, donor: &str) -> Result<(Sharing, ShmSource), EngineError> {
         let entry = self.find_entry(donor)?;
         let state = entry.state();
-        let Some(pid) = state.pid.filter(|_| state.phase == Phase::Running) else {
+        let (Phase::Running, Some(pid)) = (&state.phase, state.pid) else {
             return Err(EngineError::InvalidState {
                 container: entry.name(),
                 state: state.phase.as_str(),
                 operation: "share its IPC namespace",
             });
         };
+
         match (&state.plan().ipc, &state.plan().shm) {
             (Sharing::Host, _) => Ok((Sharing::Host, ShmSource::Tmpfs)),
             (_, shm @ ShmSource::Bind(_)) => {
@@ -71,8 +72,10 @@ pub(super) fn mount_shm(record: &Record, run_dir: &Path) -> io::Result<()> {
     if record.spec.shm != SharedMemory::Shareable {
         return Ok(());
     }
+
     let path = shm_path(run_dir);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     let options = format!("mode=1777,size={}", record.plan.shm_size);
     Ok(mount(Some("shm"), &path, Some("tmpfs"), flags, Some(options.as_str()))?)

@@ -13,12 +13,12 @@ use tokio::time::timeout;
 use super::client::{CallError, send_request};
 use super::create::write_files;
 use super::events::{ContainerAction, emit};
-use super::{ContainerEntry, Engine, LiveState, ipc};
+use super::{ContainerEntry, Engine, ipc};
 use crate::plan::file;
 use crate::spec::{RemoveVolumes, SecretEnv, StartOptions};
 use crate::state::Record;
 use crate::wire::Request;
-use crate::{EngineError, ExitStatus, Phase, cgroup};
+use crate::{ContainerState, EngineError, ExitStatus, Phase, cgroup};
 
 /// Default grace period for stopping a container.
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -36,6 +36,7 @@ impl Engine {
     pub async fn start(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
+
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
@@ -63,6 +64,7 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
+
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
@@ -70,6 +72,7 @@ impl Engine {
             Phase::Created if entry.is_set_up() => drop(self.terminate(&entry, None, None).await?),
             Phase::Created | Phase::Exited(_) => {}
         }
+
         let result = self.set_up(&entry, Some(options), resources_ready).await;
         if result.is_err() {
             entry.live().attach_waiters.clear();
@@ -80,8 +83,10 @@ impl Engine {
     async fn start_process(&self, entry: &Arc<ContainerEntry>) -> Result<(), EngineError> {
         let run_dir = self.run_dir(&entry.id);
         send_request(&run_dir, &Request::Start).await.map_err(|error| call_error(entry, error))?;
+
         entry.live().started_at = Some(now_nanos());
         emit(&self.inner.events, entry, ContainerAction::Start);
+
         // The container may already have exited.
         entry.phase.send_if_modified(|phase| {
             let created = *phase == Phase::Created;
@@ -104,27 +109,32 @@ impl Engine {
         self.check_volumes(entry).await?;
         let mut record = Record::clone(&entry.record());
         record.was_set_up = true;
-        let (mut files, mut secret_env) = (Vec::new(), SecretEnv::default());
+
+        // Secrets must not reach the record.
+        let mut files = Vec::new();
+        let mut secret_env = SecretEnv::default();
         if let Some(mut options) = options {
             files = mem::take(&mut options.files);
             secret_env = mem::take(&mut options.secret_env);
             record.apply_start_options(options);
         }
+
         let engine = self.clone();
         let prepared = spawn_blocking(move || {
             // Resolve CDI devices again, because a driver update may have changed the library paths.
             record.edits = engine.cdi_edits(&record.spec)?;
-            super::devices::check_sources(&record.spec).map_err(|message| {
-                EngineError::InvalidSpec { container: record.name.clone(), message }
-            })?;
+            super::devices::check_sources(&record.spec)
+                .map_err(EngineError::invalid_spec(&record.name))?;
             engine.apply_cgroup_driver(&mut record);
             engine.prepare_ipc(&mut record)?;
             engine.resolve_log_attributes(&mut record)?;
             engine.prepare_run(&record).map(|()| record)
         });
         let record = Arc::new(prepared.await??);
+
         let mounts = self.mount_plugin_volumes(&record).await?;
         let _setting_up = self.inner.setting_up.insert(&entry.id);
+
         // The record only has to be on disk before the command starts, so write it concurrently.
         let (write_result, spawn_result) = tokio::join!(
             self.write_record(record.clone()),
@@ -132,13 +142,15 @@ impl Engine {
         );
         let pid = spawn_result?;
         mounts.keep();
+
         *entry.record.write() = record;
         entry.exited.send_replace(false);
         entry.phase.send_replace(Phase::Created);
         self.spawn_exit_monitor(entry.clone());
+
         let waiters = {
             let mut live = entry.live();
-            *live = LiveState { pid: Some(pid), ..mem::take(&mut *live) };
+            live.pid = Some(pid);
             live.started_at = None;
             mem::take(&mut live.attach_waiters)
         };
@@ -148,6 +160,8 @@ impl Engine {
                 let _ = waiter.send(call);
             }
         }
+
+        // The command must not start without a record, so the setup is undone.
         if write_result.is_err() {
             self.terminate(entry, None, None).await?;
         }
@@ -156,12 +170,15 @@ impl Engine {
 
     /// Recreates the files and mounts that a previous run or a reboot removed.
     fn prepare_run(&self, record: &Record) -> Result<(), EngineError> {
-        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
+        let dir = self.container_dir(&record.id);
+        let run_dir = self.run_dir(&record.id);
+
         for name in record.volumes().filter(|name| !record.plugin_volumes.contains_key(*name)) {
             let volume = self.inner.volumes.load(name)?;
             self.inner.volumes.mount_source(&volume)?;
         }
         self.prepare_bind_sources(&record.name, &record.plan.mounts)?;
+
         ipc::unmount_shm(&run_dir);
         // The directory is empty before the first run, and missing after a reboot.
         if fs::read_dir(&run_dir).is_ok_and(|mut entries| entries.next().is_some()) {
@@ -169,6 +186,7 @@ impl Engine {
         }
         fs::create_dir_all(&run_dir).map_err(EngineError::io("create run directory"))?;
         ipc::mount_shm(record, &run_dir).map_err(EngineError::io("mount shared memory"))?;
+
         // A power loss may have truncated unsynced container files.
         swarm_disk::with_reserved_space(&dir, || write_files(record, &dir))
             .map_err(EngineError::io(format!("write files of container {}", record.name)))?;
@@ -199,10 +217,10 @@ impl Engine {
         // Wait at least `ttl`, so that the previous lease has expired before the container is killed.
         let response_timeout = ttl.max(SIGNAL_TIMEOUT);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+
         let run_dir = self.run_dir(&entry.id);
-        match timeout(response_timeout, send_request(&run_dir, &Request::Lease { within: ttl_ms }))
-            .await
-        {
+        let request = Request::Lease { within: ttl_ms };
+        match timeout(response_timeout, send_request(&run_dir, &request)).await {
             Err(_) => self.force_terminate(&entry).await.map(drop),
             // The container has just exited.
             Ok(Ok(_) | Err(CallError::Disconnected(_))) => Ok(()),
@@ -238,6 +256,7 @@ impl Engine {
         if !entry.is_set_up() {
             return Ok(ExitStatus::default());
         }
+
         let status = self.terminate(&entry, signal, grace_period).await?;
         emit(&self.inner.events, &entry, ContainerAction::Stop);
         Ok(status)
@@ -262,18 +281,22 @@ impl Engine {
         let phase = entry.phase.borrow().clone();
         let grace_period =
             grace_period.or(entry.record().spec.stop_grace).unwrap_or(DEFAULT_STOP_GRACE_PERIOD);
-        let graceful_step = match phase {
+
+        // The signals to send in order, each with the time that the container has to exit.
+        let mut steps = Vec::new();
+        match phase {
             Phase::Exited(status) => return Ok(status),
             // The container was never started, so its process would ignore a stop signal.
-            Phase::Created => None,
-            Phase::Running if grace_period.is_zero() => None,
+            Phase::Created => {}
+            Phase::Running if grace_period.is_zero() => {}
             Phase::Running => {
                 let remaining = self.run_pre_stop(entry, grace_period).await;
-                Some((signal.unwrap_or(entry.record().stop_signal), remaining))
+                steps.push((signal.unwrap_or(entry.record().stop_signal), remaining));
             }
-        };
-        for (signal, wait_time) in graceful_step.into_iter().chain([(libc::SIGKILL, KILL_TIMEOUT)])
-        {
+        }
+        steps.push((libc::SIGKILL, KILL_TIMEOUT));
+
+        for (signal, wait_time) in steps {
             let Ok(sent) = timeout(SIGNAL_TIMEOUT, self.send_signal(entry, signal)).await else {
                 break;
             };
@@ -290,13 +313,16 @@ impl Engine {
     async fn force_terminate(&self, entry: &ContainerEntry) -> Result<ExitStatus, EngineError> {
         let container = entry.name();
         tracing::warn!(container, "shim failed to stop container; killing its cgroup");
+
         let cgroup_path = entry.record().plan.cgroup.clone();
         spawn_blocking(move || cgroup::kill(&cgroup_path)).await?;
+
         let run_dir = self.run_dir(&entry.id);
         if timeout(SHIM_PROBE_TIMEOUT, send_request(&run_dir, &Request::State)).await.is_err() {
             tracing::warn!(container, "shim is not responding; killing it");
             entry.shim_hung.notify_one();
         }
+
         let result = timeout(KILL_TIMEOUT, wait_for_exit(entry)).await;
         result.unwrap_or_else(|_| {
             let message = "processes did not exit after SIGKILL and are stuck in the kernel";
@@ -314,43 +340,55 @@ impl Engine {
             Phase::Created => drop(self.stop(&entry.id, None, None).await?),
             Phase::Exited(_) => {}
         }
+
         let id = entry.id.clone();
-        let (dir, run_dir) = (self.container_dir(&id), self.run_dir(&id));
         let record = entry.record();
         // Remove the volumes before the record, which is their only reference, so that a crash cannot leak them.
         let volume_result = match volumes {
             RemoveVolumes::Anonymous => self.remove_volumes(&id, &record.anonymous_volumes).await,
             RemoveVolumes::Keep => Ok(()),
         };
-        let (cgroup, name) = (record.plan.cgroup.clone(), record.name.clone());
-        let (engine, state) = (self.clone(), entry.state());
-        spawn_blocking(move || {
-            let context = |resource: &str| EngineError::io(format!("remove {resource} of {name}"));
-            cgroup::remove(&cgroup).map_err(context("cgroup"))?;
-            cgroup::remove(&cgroup::file_helper_cgroup(&cgroup)).map_err(context("cgroup"))?;
-            engine.release_log(&state);
-            // Remove this list before the record, because crash recovery deletes the listed volumes if the record is missing.
-            ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
-                .map_err(context("pending volume list"))?;
-            // Remove the record next. If the daemon crashes after this, it removes the rest of the directory at its next
-            // startup.
-            ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
-            super::log_urls::remove(&dir);
-            ipc::unmount_shm(&run_dir);
-            swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
-            swarm_disk::remove_tree(&dir).map_err(context("directory"))
-        })
-        .await??;
+
+        let engine = self.clone();
+        let state = entry.state();
+        spawn_blocking(move || engine.remove_files(&state)).await??;
+
         {
             let mut table = self.table();
             table.by_id.remove(&id);
             table.ids_by_name.remove(&record.name);
         }
+
         emit(&self.inner.events, &entry, ContainerAction::Destroy);
         entry.live().attach_waiters.clear();
         entry.removed.send_replace(true);
         self.inner.volumes.release(&id).await;
         volume_result
+    }
+
+    /// Removes the cgroups and the directories of a container. Performs blocking I/O.
+    fn remove_files(&self, container: &ContainerState) -> Result<(), EngineError> {
+        let dir = self.container_dir(&container.id);
+        let run_dir = self.run_dir(&container.id);
+        let context =
+            |resource: &str| EngineError::io(format!("remove {resource} of {}", container.name));
+
+        let cgroup = &container.plan().cgroup;
+        cgroup::remove(cgroup).map_err(context("cgroup"))?;
+        cgroup::remove(&cgroup::file_helper_cgroup(cgroup)).map_err(context("cgroup"))?;
+        self.release_log(container);
+
+        // Remove this list before the record, because crash recovery deletes the listed volumes if
+        // the record is missing.
+        ignore_not_found(fs::remove_file(dir.join(file::VOLUMES)))
+            .map_err(context("pending volume list"))?;
+        ignore_not_found(fs::remove_file(dir.join(file::RECORD))).map_err(context("record"))?;
+
+        // If the daemon crashes from here on, it removes the rest at its next startup.
+        super::log_urls::remove(&dir);
+        ipc::unmount_shm(&run_dir);
+        swarm_disk::remove_tree(&run_dir).map_err(context("run directory"))?;
+        swarm_disk::remove_tree(&dir).map_err(context("directory"))
     }
 
     /// Removes the anonymous volumes of the container `id`, which is being removed.

@@ -27,8 +27,10 @@ pub(super) fn save<'a>(record: &'a Record, container_dir: &Path) -> io::Result<C
     if urls.is_empty() {
         return Ok(Cow::Borrowed(record));
     }
+
     fs::create_dir_all(parent_dir(container_dir))?;
     swarm_disk::write_atomic(&file_path(container_dir), 0o600, &serde_json::to_vec(&urls)?)?;
+
     let mut stripped = record.clone();
     stripped.spec.log_config.options.retain(|key, _| !urls.contains_key(key));
     Ok(Cow::Owned(stripped))

@@ -1,6 +1,7 @@
 //! Container logs: reading, the files of the `json-file` driver, and the interface to the other log drivers.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,10 +18,13 @@ const ATTRIBUTE_OVERHEAD: usize = 8;
 /// Interprets the log configuration of containers. The methods may block.
 pub trait LogDrivers: Send + Sync {
     /// Applies the defaults to `spec.log_config`, validates it, and derives `spec.log` from it.
-    fn configure(&self, spec: &mut ContainerSpec) -> Result<(), String>;
+    fn configure(&self, spec: &mut ContainerSpec) -> Result<(), Box<dyn Error + Send + Sync>>;
 
     /// Returns the attributes that the container's log options select.
-    fn attributes(&self, container: &ContainerState) -> Result<BTreeMap<String, String>, String>;
+    fn attributes(
+        &self,
+        container: &ContainerState,
+    ) -> Result<BTreeMap<String, String>, Box<dyn Error + Send + Sync>>;
 
     /// Called before a container is removed. The implementation may move [`ContainerState::log_dir`] to keep the log.
     fn before_removal(&self, container: &ContainerState);
@@ -62,25 +66,33 @@ impl Engine {
     }
 
     /// Completes and validates the log configuration of a new container.
-    pub(super) fn configure_log(&self, spec: &mut ContainerSpec) -> Result<(), String> {
+    pub(super) fn configure_log(&self, spec: &mut ContainerSpec) -> Result<(), EngineError> {
         let is_internal = spec.owner == Owner::Plugin || spec.image.is_empty();
-        let drivers = self.inner.log_drivers.get().filter(|_| !is_internal);
-        drivers.map_or(Ok(()), |drivers| drivers.configure(spec))
+        match self.inner.log_drivers.get() {
+            Some(drivers) if !is_internal => {
+                drivers.configure(spec).map_err(EngineError::invalid_spec(&spec.name))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Updates the log attributes, which depend on the container's current name.
     pub(super) fn resolve_log_attributes(&self, record: &mut Record) -> Result<(), EngineError> {
-        let has_options = !record.spec.log_config.options.is_empty();
-        let Some(drivers) = self.inner.log_drivers.get().filter(|_| has_options) else {
+        let Some(drivers) = self.inner.log_drivers.get() else { return Ok(()) };
+        if record.spec.log_config.options.is_empty() {
             return Ok(());
-        };
-        let invalid = |reason| EngineError::InvalidSpec {
+        }
+
+        let invalid = |reason: String| EngineError::InvalidSpec {
             container: record.name.clone(),
             message: format!("failed to initialize logging driver: {reason}"),
         };
         let container = ContainerEntry::new(record.clone(), Phase::Created).state();
-        let attributes = drivers.attributes(&container).map_err(invalid)?;
-        let sizes = attributes.iter().map(|(k, v)| k.len() + v.len() + ATTRIBUTE_OVERHEAD);
+        let attributes =
+            drivers.attributes(&container).map_err(|error| invalid(error.to_string()))?;
+
+        let sizes =
+            attributes.iter().map(|(key, value)| key.len() + value.len() + ATTRIBUTE_OVERHEAD);
         if sizes.sum::<usize>() > MAX_ATTRIBUTES_SIZE {
             return Err(invalid(format!("log attributes exceed {MAX_ATTRIBUTES_SIZE} bytes")));
         }
@@ -103,8 +115,10 @@ pub(super) fn write_settings(record: &Record, dir: &Path) -> io::Result<()> {
 }
 
 pub(super) fn json_log_path(record: &Record) -> Option<PathBuf> {
-    let (id, spec) = (&record.id, &record.spec);
+    let spec = &record.spec;
     let is_json_file = matches!(spec.log_config.driver.as_str(), "" | "json-file");
-    (is_json_file && spec.log.max_size > 0 && spec.owner != Owner::Plugin)
-        .then(|| record.plan.dir.join(format!("{id}-json.log")))
+    if !is_json_file || spec.log.max_size == 0 || spec.owner == Owner::Plugin {
+        return None;
+    }
+    Some(record.plan.dir.join(format!("{}-json.log", record.id)))
 }

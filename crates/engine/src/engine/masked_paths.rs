@@ -15,9 +15,11 @@ pub fn masked_paths(
     if hidden_paths.is_empty() {
         return Vec::new();
     }
+
     let hidden_paths: Vec<PathBuf> =
         hidden_paths.iter().filter_map(|path| path.canonicalize().ok()).collect();
     let engine_root = engine_root.canonicalize().unwrap_or_else(|_| engine_root.to_owned());
+
     let mut masked = Vec::new();
     for mount in mounts {
         let PlanMount::Bind { source, target, .. } = mount else { continue };
@@ -25,12 +27,15 @@ pub fn masked_paths(
         if !source.is_dir() || source.starts_with(&engine_root) {
             continue;
         }
-        let candidates =
-            hidden_paths.iter().filter_map(|hidden_path| mask_for(&source, target, hidden_path));
-        let is_replaced = |mask: &MaskedPath| {
-            mounts.iter().map(PlanMount::target).any(|path| path != target && *path == mask.target)
-        };
-        masked.extend(candidates.filter(|mask| !is_replaced(mask)));
+
+        for hidden_path in &hidden_paths {
+            let Some(mask) = mask_for(&source, target, hidden_path) else { continue };
+            let is_replaced =
+                mask.target != *target && mounts.iter().any(|other| *other.target() == mask.target);
+            if !is_replaced {
+                masked.push(mask);
+            }
+        }
     }
     masked
 }

@@ -21,11 +21,15 @@ impl ContainerState {
     pub fn mounts(&self) -> Vec<ListedMount> {
         let requested: HashMap<&Path, &Mount> =
             self.spec().mounts.iter().map(|mount| (mount.target.as_path(), mount)).collect();
-        let list = |planned: &PlanMount| {
-            self.list_mount(planned, requested.get(planned.target().as_path()).copied())
-        };
-        let listed = self.plan().mounts.iter().filter_map(list);
-        listed.filter(|listed| !listed.mount.options.is_unlisted).collect()
+
+        self.plan()
+            .mounts
+            .iter()
+            .filter_map(|planned| {
+                self.list_mount(planned, requested.get(planned.target().as_path()).copied())
+            })
+            .filter(|listed| !listed.mount.options.is_unlisted)
+            .collect()
     }
 
     /// Returns the IDs of the images that the container depends on.
@@ -41,6 +45,7 @@ impl ContainerState {
         if options.is_implicit {
             return None;
         }
+
         let Some(name) = volume else {
             let mount = requested?.clone();
             let source = match &mount.kind {
@@ -51,6 +56,7 @@ impl ContainerState {
             };
             return Some(ListedMount { source: source.clone(), mount });
         };
+
         let kind = MountKind::Volume {
             name: name.clone(),
             read_only: *read_only,
@@ -59,8 +65,12 @@ impl ContainerState {
             driver: self.volume_driver(name).to_owned(),
             options: BTreeMap::new(),
         };
-        let declared_by_image = MountOptions { mode: Some(String::new()), ..Default::default() };
-        let mut options = requested.map_or(declared_by_image, |mount| mount.options.clone());
+
+        let mut options = match requested {
+            Some(mount) => mount.options.clone(),
+            // The image declares the volume.
+            None => MountOptions { mode: Some(String::new()), ..Default::default() },
+        };
         options.is_anonymous = self.record.anonymous_volumes.contains(name);
         let mount = Mount { target: target.clone(), kind, options };
         Some(ListedMount { mount, source: source.clone() })

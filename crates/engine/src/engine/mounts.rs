@@ -43,6 +43,7 @@ impl Engine {
                 other => EngineError::Image(other),
             })?;
             warnings.extend(self.admit_image(spec, reference, &image).await?);
+
             let mut layers = self.images().layer_dirs(&image).await.map_err(EngineError::Image)?;
             layers.reverse();
             images.insert(reference.clone(), MountedImage { id: image.id, layers });
@@ -75,19 +76,21 @@ impl Engine {
                 }
             }
         }
+
         // As in Docker, the propagation of a standalone container is validated when it starts.
         match spec.owner {
             Owner::Task => self.prepare_bind_sources(&spec.name, &mounts)?,
             Owner::User | Owner::Plugin => mounts.iter().try_for_each(ensure_source)?,
         }
+
         for target in image.volumes.keys().map(clean_path) {
             // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
             // would propagate to the host.
-            let covers_target = |mount: &PlanMount| {
+            let is_covered = mounts.iter().any(|mount| {
                 *mount.target() == target
                     || (mount.is_shared() && target.starts_with(mount.target()))
-            };
-            if !mounts.iter().any(covers_target) {
+            });
+            if !is_covered {
                 let mount = Mount::new(target, MountKind::anonymous_volume(""));
                 mounts.extend(self.resolve_volume(id, &mount, volumes)?);
             }
@@ -108,9 +111,8 @@ impl Engine {
             if propagation.is_slave() && docker_root::overlaps(source, &self.inner.config.root) {
                 continue;
             }
-            propagation::validate(&options.full_path(source), *propagation).map_err(|message| {
-                EngineError::InvalidSpec { container: container.to_owned(), message }
-            })?;
+            propagation::validate(&options.full_path(source), *propagation)
+                .map_err(EngineError::invalid_spec(container))?;
         }
         Ok(())
     }
@@ -120,7 +122,8 @@ impl Engine {
         let MountKind::Bind { ref source, read_only, propagation, recursive } = mount.kind else {
             return Vec::new();
         };
-        let (root, target) = (&self.inner.config.root, mount.target.clone());
+        let root = &self.inner.config.root;
+        let target = mount.target.clone();
         let options = BindOptions {
             create_source: mount.options.create_source,
             writable_submounts: mount.options.writable_submounts,
@@ -128,9 +131,11 @@ impl Engine {
         };
         let bind =
             Bind { source: source.clone(), target, read_only, propagation, recursive, options };
+
         let Some(state) = docker_root::translate(source, root) else {
             return vec![bind.into_plan(root)];
         };
+
         let mut binds = bind.to_state(&state, root);
         if let Some(target) = bind.host_path_target(root, all_mounts) {
             let options = BindOptions { is_implicit: true, ..bind.options.clone() };
@@ -149,8 +154,11 @@ impl Engine {
         let MountKind::Volume { name, read_only, nocopy, labels, options, .. } = &mount.kind else {
             return Ok(None);
         };
-        let (store, is_new_anonymous) = (&self.inner.volumes, name.is_empty());
+        let store = &self.inner.volumes;
+        let is_new_anonymous = name.is_empty();
+        let is_anonymous = is_new_anonymous || mount.options.is_anonymous;
         let name = if is_new_anonymous { volume::anonymous_name() } else { name.clone() };
+
         let source = if volumes.plugin_drivers.contains_key(&name) {
             store.plugin_mount_source(&name, id)
         } else {
@@ -160,13 +168,15 @@ impl Engine {
             }
             // Acquire the volume before creating it so that it cannot be removed concurrently.
             store.acquire(&name, id);
-            let (labels, options) = (labels.clone(), options.clone());
-            let is_anonymous = is_new_anonymous || mount.options.is_anonymous;
-            store.mount_source(&store.ensure_exists(&name, labels, options, is_anonymous)?)?
+            let volume =
+                store.ensure_exists(&name, labels.clone(), options.clone(), is_anonymous)?;
+            store.mount_source(&volume)?
         };
-        if is_new_anonymous || mount.options.is_anonymous {
+
+        if is_anonymous {
             volumes.anonymous.push(name.clone());
         }
+
         let MountSource { path, read_only: is_source_read_only, recursive, flags } = source;
         Ok(Some(PlanMount::Bind {
             source: path,
@@ -189,6 +199,7 @@ impl Bind {
             let options = BindOptions { subpath: subpath.clone(), ..self.options.clone() };
             return vec![Self { source: dir.clone(), options, ..self.clone() }];
         }
+
         // All containers use the same view, so it is read-only and its submounts must not propagate.
         let view = Self {
             source: engine_root.join(VIEW_DIR),
@@ -219,15 +230,14 @@ impl Bind {
     fn into_plan(self, engine_root: &Path) -> PlanMount {
         let Self { source, target, read_only, propagation, recursive, options } = self;
         let flags = if source.starts_with(engine_root) { libc::MOUNT_ATTR_NODEV } else { 0 };
-        let (copy_up, volume) = (false, None);
         PlanMount::Bind {
             source,
             target,
             read_only,
             propagation,
             recursive,
-            copy_up,
-            volume,
+            copy_up: false,
+            volume: None,
             flags,
             options,
         }
@@ -235,7 +245,6 @@ impl Bind {
 }
 
 fn image_mount(mount: &Mount, source: PathBuf, image: Option<&MountedImage>) -> PlanMount {
-    let (subpath, image) = (mount.options.subpath.clone(), image.cloned());
     PlanMount::Bind {
         source,
         target: mount.target.clone(),
@@ -245,7 +254,11 @@ fn image_mount(mount: &Mount, source: PathBuf, image: Option<&MountedImage>) -> 
         copy_up: false,
         volume: None,
         flags: libc::MOUNT_ATTR_NODEV,
-        options: BindOptions { subpath, image, ..BindOptions::default() },
+        options: BindOptions {
+            subpath: mount.options.subpath.clone(),
+            image: image.cloned(),
+            ..BindOptions::default()
+        },
     }
 }
 
@@ -256,6 +269,7 @@ fn ensure_source(mount: &PlanMount) -> Result<(), EngineError> {
     if options.image.is_some() || path.exists() {
         return Ok(());
     }
+
     if !options.create_source {
         return Err(EngineError::BindSourceMissing(path));
     }

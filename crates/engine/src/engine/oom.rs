@@ -29,11 +29,13 @@ impl OomReporter {
     pub async fn watch(&mut self, cgroup: &str, report: impl Fn()) -> Infallible {
         // Without a memory controller or a watcher, OOM kills are reported when the container exits.
         let Ok(watcher) = OomWatcher::open(cgroup) else { return pending().await };
+
         self.reported_kills = watcher.state().kills;
         // The container may have started before the watcher was opened.
         if self.reported_kills > 0 && !self.is_restored {
             report();
         }
+
         while watcher.changed().await.is_ok() {
             tokio::time::sleep(SETTLE_DELAY).await;
             let state = watcher.state();

@@ -35,6 +35,7 @@ impl Engine {
         // A task uses only the plugin that its spec or a record names. Otherwise any plugin could take over its volume.
         let search_plugins = spec.owner == Owner::User;
         let mut volumes = ContainerVolumes::default();
+
         for mount in &mut spec.mounts {
             let MountKind::Volume { name, driver, labels, options, .. } = &mut mount.kind else {
                 continue;
@@ -43,17 +44,23 @@ impl Engine {
             if anonymous && is_local_driver(driver) {
                 continue;
             }
+
             if anonymous {
                 *name = volume::anonymous_name();
-                let (engine, id, name) = (self.clone(), id.to_owned(), name.clone());
                 volumes.anonymous.push(name.clone());
+
+                let engine = self.clone();
+                let id = id.to_owned();
+                let name = name.clone();
                 spawn_blocking(move || engine.record_pending_volume(&id, &name)).await??;
             }
+
             volume::check_name(name)?;
             // Acquire the volume before creating it so that it cannot be removed concurrently.
             self.inner.volumes.acquire(name, id);
             let request =
                 VolumeRequest { name, driver, labels, options, anonymous, search_plugins };
+
             if let Some(volume) = self.inner.volumes.ensure_plugin_volume(&request).await? {
                 volumes.plugin_drivers.insert(volume.name, volume.driver);
             }
@@ -77,13 +84,13 @@ fn add_image_volumes(spec: &mut ContainerSpec, image: &ImageConfig) {
     }
     for target in image.volumes.keys().map(clean_path) {
         // A volume below a shared bind mount would propagate to the host.
-        let covers_target = |mount: &Mount| match mount.kind {
+        let is_covered = spec.mounts.iter().any(|mount| match mount.kind {
             MountKind::Bind { propagation, .. } if propagation.is_shared() => {
                 target.starts_with(&mount.target)
             }
             _ => mount.target == target,
-        };
-        if !spec.mounts.iter().any(covers_target) {
+        });
+        if !is_covered {
             let kind = MountKind::anonymous_volume(&spec.volume_driver);
             spec.mounts.push(Mount::new(target, kind));
         }

@@ -5,23 +5,30 @@ use std::path::{Path, PathBuf};
 
 use crate::spec::Propagation;
 
-/// Fails with Docker's error message if `source` cannot be mounted with `propagation`.
-pub fn validate(source: &Path, propagation: Propagation) -> Result<(), String> {
+/// The host mount of a bind source lacks the required propagation type. The message is Docker's.
+#[derive(Debug, thiserror::Error)]
+#[error("path {path} is mounted on {mount_point} but it is not a {required} mount")]
+pub struct PropagationError {
+    path: PathBuf,
+    mount_point: PathBuf,
+    required: &'static str,
+}
+
+/// Fails if `source` cannot be mounted with `propagation`.
+pub fn validate(source: &Path, propagation: Propagation) -> Result<(), PropagationError> {
     // A missing source is reported when the mounts are resolved.
     let Ok(path) = source.canonicalize() else { return Ok(()) };
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let Some(mount) = find_mount(&path, &table) else { return Ok(()) };
-    let required = match propagation {
-        Propagation::Private | Propagation::Rprivate => return Ok(()),
-        Propagation::Shared | Propagation::Rshared if mount.is_shared => return Ok(()),
-        Propagation::Shared | Propagation::Rshared => "shared",
-        Propagation::Slave | Propagation::Rslave if mount.is_shared || mount.is_slave => {
-            return Ok(());
-        }
-        Propagation::Slave | Propagation::Rslave => "shared or slave",
+
+    let required = if propagation.is_shared() && !mount.is_shared {
+        "shared"
+    } else if propagation.is_slave() && !mount.is_shared && !mount.is_slave {
+        "shared or slave"
+    } else {
+        return Ok(());
     };
-    let (path, mount_point) = (source.display(), mount.mount_point.display());
-    Err(format!("path {path} is mounted on {mount_point} but it is not a {required} mount"))
+    Err(PropagationError { path: source.to_owned(), mount_point: mount.mount_point, required })
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,19 +47,21 @@ fn find_mount(path: &Path, table: &str) -> Option<Mount> {
 }
 
 fn parse_mount(line: &str) -> Option<Mount> {
+    // The fields before the separator are `ID PARENT DEVICE ROOT MOUNT_POINT OPTIONS TAG...`.
     let (head, _) = line.split_once(" - ")?;
     let mut fields = head.split(' ').skip(4);
-    let mount_point = fields.next()?;
+
     // Whitespace and backslashes are escaped as octal sequences.
-    let mount_point = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
-        .iter()
-        .fold(mount_point.to_owned(), |mount_point, (escape, ch)| mount_point.replace(escape, ch));
+    let mut mount_point = fields.next()?.to_owned();
+    for (escape, character) in [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")] {
+        mount_point = mount_point.replace(escape, character);
+    }
+
     let tags: Vec<&str> = fields.skip(1).collect();
-    let has_tag = |kind: &str| tags.iter().any(|tag| tag.starts_with(kind));
     Some(Mount {
         mount_point: mount_point.into(),
-        is_shared: has_tag("shared:"),
-        is_slave: has_tag("master:"),
+        is_shared: tags.iter().any(|tag| tag.starts_with("shared:")),
+        is_slave: tags.iter().any(|tag| tag.starts_with("master:")),
     })
 }
 

@@ -19,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 impl Engine {
     /// Starts a task that updates the files until the engine is closed.
     pub(super) fn watch_resolv_conf(&self) {
-        let (inner, closed) = (Arc::downgrade(&self.inner), self.inner.shutdown.clone());
+        let inner = Arc::downgrade(&self.inner);
+        let closed = self.inner.shutdown.clone();
         tokio::spawn(closed.run_until_cancelled_owned(async move {
             loop {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -34,11 +35,14 @@ impl Engine {
     }
 
     fn sync_resolv_conf(&self) -> io::Result<()> {
-        let uses_host_file = |c: &super::ContainerState| c.spec().resolv_conf.is_none();
-        let containers = self.list().into_iter().chain(self.list_plugin_containers());
-        let running = containers.filter(|c| c.phase == Phase::Running && uses_host_file(c));
-        for container in running {
-            sync_file(Path::new(HOST_PATH), &self.container_dir(&container.id).join(FILE_NAME))?;
+        for container in self.list().into_iter().chain(self.list_plugin_containers()) {
+            let uses_host_file = container.spec().resolv_conf.is_none();
+            if container.phase == Phase::Running && uses_host_file {
+                sync_file(
+                    Path::new(HOST_PATH),
+                    &self.container_dir(&container.id).join(FILE_NAME),
+                )?;
+            }
         }
         Ok(())
     }
@@ -51,6 +55,7 @@ fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
+
     // Use the host file's ctime rather than its mtime, because a file restored from a backup or the new target of a
     // symlink can have an old mtime.
     let host_metadata = [fs::metadata(host)?, fs::symlink_metadata(host)?];

@@ -2,20 +2,53 @@
 //! and limits.
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 
 use swarm_image::ImageConfig;
 use swarm_image::excerpt;
+use swarm_shim::apparmor::{self, ProfileError};
+use swarm_shim::runtime::{SysctlError, check_sysctls};
 
-use crate::profile;
 use crate::profile::device::normalize_access;
-use crate::spec::{ContainerSpec, Healthcheck, MountKind, Ulimit};
+use crate::profile::{self, UnknownCapability};
+use crate::signal::{InvalidSignal, parse_signal};
+use crate::spec::{ContainerSpec, Healthcheck, Mount, MountKind, Ulimit};
 use crate::ulimit;
 
 /// Default `PATH` for images that do not set one.
 pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// Minimum memory limit in bytes.
+const MIN_MEMORY: u64 = 4 << 20;
+
+/// The reason why a container spec is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum SpecError {
+    #[error("no command specified")]
+    NoCommand,
+    #[error("working directory \"{}\" must be an absolute path", excerpt(.0))]
+    RelativeWorkdir(String),
+    #[error("invalid access mode {mode:?} for device {path}: expected a combination of r, w and m")]
+    DeviceAccess { path: PathBuf, mode: String },
+    #[error("unknown ulimit {0:?}")]
+    UnknownUlimit(String),
+    #[error("invalid ulimit {}: soft limit {} exceeds hard limit {}", .0.name, .0.soft, .0.hard)]
+    SoftLimitTooHigh(Ulimit),
+    #[error("mount target {0} must be an absolute path")]
+    RelativeMountTarget(PathBuf),
+    #[error("non-recursive bind mount on {0} does not support shared propagation")]
+    NonRecursiveShared(PathBuf),
+    #[error("file target {0} must be an absolute path")]
+    RelativeFileTarget(PathBuf),
+    #[error("memory limit {0} must be at least 4MiB")]
+    MemoryTooLow(u64),
+    #[error(transparent)]
+    AppArmor(#[from] ProfileError),
+    #[error(transparent)]
+    Sysctl(#[from] SysctlError),
+}
 
 /// Returns the command line: the entrypoint followed by the command. An entrypoint in the spec discards the image's command.
-pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, String> {
+pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, SpecError> {
     let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image.entrypoint);
     let cmd = if !spec.cmd.is_empty() {
         &spec.cmd[..]
@@ -24,28 +57,40 @@ pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, St
     } else {
         &Vec::new()
     };
+
     let args: Vec<String> = entrypoint.iter().chain(cmd).cloned().collect();
-    if args.is_empty() { Err("no command specified".to_owned()) } else { Ok(args) }
+    if args.is_empty() { Err(SpecError::NoCommand) } else { Ok(args) }
 }
 
 /// Returns the working directory, which must be absolute and defaults to `/`.
-pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, String> {
+pub fn workdir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String, SpecError> {
     match spec.workdir.as_ref().unwrap_or(&image.working_dir).as_str() {
         "" => Ok("/".to_owned()),
         path if path.starts_with('/') => Ok(path.to_owned()),
-        path => Err(format!("working directory \"{}\" must be an absolute path", excerpt(path))),
+        path => Err(SpecError::RelativeWorkdir(path.to_owned())),
+    }
+}
+
+/// Returns the number of the stop signal, which defaults to `SIGTERM`.
+pub fn stop_signal(spec: &ContainerSpec, image: &ImageConfig) -> Result<i32, InvalidSignal> {
+    match spec.stop_signal.as_ref().unwrap_or(&image.stop_signal).as_str() {
+        "" => Ok(libc::SIGTERM),
+        name => parse_signal(name),
     }
 }
 
 /// Returns the environment. Spec variables override image variables, and a name without a value unsets the variable.
 pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<String> {
     let defaults = [DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
+
     // Index by name, because a linear search could take minutes for a very large environment.
     let mut indexes = HashMap::new();
     let mut env: Vec<Option<&String>> = Vec::new();
     for entry in defaults.iter().chain(&image.env).chain(&spec.env) {
-        let index = *indexes.entry(entry.split('=').next()).or_insert(env.len());
-        let value = Some(entry).filter(|entry| entry.contains('='));
+        // A variable keeps the position of its first occurrence. `None` marks it as unset.
+        let name = entry.split('=').next();
+        let index = *indexes.entry(name).or_insert(env.len());
+        let value = entry.contains('=').then_some(entry);
         match env.get_mut(index) {
             Some(existing) => *existing = value,
             None => env.push(value),
@@ -63,60 +108,60 @@ pub fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<Healthch
         (None, Some(base)) => base,
         (None, None) => return None,
     };
+
     let is_disabled = check.test.first().is_none_or(|kind| kind.is_empty() || kind == "NONE");
     (!is_disabled).then_some(check)
 }
 
 /// Validates the spec. Fails if it is invalid or requests an unsupported feature.
-pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
+pub fn validate(spec: &ContainerSpec) -> Result<(), SpecError> {
     for device in &spec.devices {
         if normalize_access(&device.access).is_none() {
-            let (mode, path) = (&device.access, device.source.display());
-            return Err(format!(
-                "invalid access mode {mode:?} for device {path}: expected a combination of r, w \
-                 and m"
-            ));
+            return Err(SpecError::DeviceAccess {
+                path: device.source.clone(),
+                mode: device.access.clone(),
+            });
         }
     }
     if let Some(profile) = &spec.apparmor {
-        swarm_shim::apparmor::check_profile(profile)?;
+        apparmor::check_profile(profile)?;
     }
-    for limit in &spec.ulimits {
-        if ulimit::resource(&limit.name).is_none() {
-            return Err(format!("unknown ulimit {:?}", limit.name));
-        }
-    }
-    if let Some(limit) = spec.ulimits.iter().find(|limit| limit.soft > limit.hard) {
-        let Ulimit { name, soft, hard } = limit;
-        return Err(format!("invalid ulimit {name}: soft limit {soft} exceeds hard limit {hard}"));
-    }
-    swarm_shim::runtime::check_sysctls(&spec.sysctls)?;
+    validate_ulimits(&spec.ulimits)?;
+    check_sysctls(&spec.sysctls)?;
+
     for mount in &spec.mounts {
-        let target = mount.target.display();
-        if !mount.target.is_absolute() {
-            return Err(format!("mount target {target} must be an absolute path"));
-        }
-        if let MountKind::Bind { propagation, recursive: false, .. } = &mount.kind
-            && propagation.is_shared()
-        {
-            return Err(format!(
-                "non-recursive bind mount on {target} does not support shared propagation"
-            ));
-        }
+        validate_mount(mount)?;
     }
-    for file in &spec.files {
-        if !file.target.is_absolute() {
-            let target = file.target.display();
-            return Err(format!("file target {target} must be an absolute path"));
-        }
+    if let Some(file) = spec.files.iter().find(|file| !file.target.is_absolute()) {
+        return Err(SpecError::RelativeFileTarget(file.target.clone()));
     }
-    const MIN_MEMORY: u64 = 4 << 20;
+
     match spec.resources.memory {
-        Some(memory) if memory < MIN_MEMORY => {
-            Err(format!("memory limit {memory} must be at least 4MiB"))
-        }
+        Some(memory) if memory < MIN_MEMORY => Err(SpecError::MemoryTooLow(memory)),
         _ => Ok(()),
     }
+}
+
+fn validate_ulimits(limits: &[Ulimit]) -> Result<(), SpecError> {
+    if let Some(limit) = limits.iter().find(|limit| ulimit::resource(&limit.name).is_none()) {
+        return Err(SpecError::UnknownUlimit(limit.name.clone()));
+    }
+    if let Some(limit) = limits.iter().find(|limit| limit.soft > limit.hard) {
+        return Err(SpecError::SoftLimitTooHigh(limit.clone()));
+    }
+    Ok(())
+}
+
+fn validate_mount(mount: &Mount) -> Result<(), SpecError> {
+    if !mount.target.is_absolute() {
+        return Err(SpecError::RelativeMountTarget(mount.target.clone()));
+    }
+    if let MountKind::Bind { propagation, recursive: false, .. } = &mount.kind
+        && propagation.is_shared()
+    {
+        return Err(SpecError::NonRecursiveShared(mount.target.clone()));
+    }
+    Ok(())
 }
 
 /// Returns the container's capabilities. If the host cannot restrict devices, `CAP_MKNOD` is dropped unless the spec
@@ -124,23 +169,32 @@ pub fn validate(spec: &ContainerSpec) -> Result<(), String> {
 pub fn capabilities(
     spec: &ContainerSpec,
     can_restrict_devices: bool,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, UnknownCapability> {
     if spec.privileged {
         return Ok(profile::available_capabilities());
     }
+
     let mut caps = profile::resolve_capabilities(&spec.cap_add, &spec.cap_drop)?;
-    if spec.cap_add.iter().any(|name| matches!(&*name.to_ascii_uppercase(), "ALL" | "CAP_ALL")) {
+    let adds_all = adds_capability(spec, "ALL");
+    if adds_all {
         // The daemon itself may lack capabilities, for example if the host is a container.
         let available = profile::available_capabilities();
         caps.retain(|name| available.contains(name));
     }
-    let grants_mknod = |name: &String| {
-        matches!(name.to_ascii_uppercase().as_str(), "MKNOD" | "CAP_MKNOD" | "ALL" | "CAP_ALL")
-    };
-    if !can_restrict_devices && !spec.cap_add.iter().any(grants_mknod) {
+
+    let adds_mknod = adds_all || adds_capability(spec, "MKNOD");
+    if !can_restrict_devices && !adds_mknod {
         caps.retain(|name| name != "CAP_MKNOD");
     }
     Ok(caps)
+}
+
+/// Returns whether the spec adds `name`, in any case and with or without the prefix `CAP_`.
+fn adds_capability(spec: &ContainerSpec, name: &str) -> bool {
+    spec.cap_add.iter().any(|added| {
+        let added = added.to_ascii_uppercase();
+        added.strip_prefix("CAP_").unwrap_or(&added) == name
+    })
 }
 
 #[cfg(test)]
@@ -167,7 +221,7 @@ mod tests {
         spec.entrypoint = Some(vec!["sh".to_owned()]);
         assert_eq!(args(&spec, &image()).unwrap(), ["sh"]);
         spec.entrypoint = Some(Vec::new());
-        assert_eq!(args(&spec, &image()).unwrap_err(), "no command specified");
+        assert_eq!(args(&spec, &image()).unwrap_err().to_string(), "no command specified");
     }
 
     #[test]
@@ -181,7 +235,7 @@ mod tests {
         assert_eq!(resolve(None, "").unwrap(), "/");
         assert_eq!(resolve(None, "/app").unwrap(), "/app");
         assert_eq!(resolve(Some("/srv"), "app").unwrap(), "/srv");
-        let error = resolve(None, "app/../x").unwrap_err();
+        let error = resolve(None, "app/../x").unwrap_err().to_string();
         assert_eq!(error, "working directory \"app/../x\" must be an absolute path");
     }
 
@@ -200,7 +254,7 @@ mod tests {
             let (source, target, file) = (source.into(), target.into(), DeviceFile::default());
             let device = Device { source, target, access, file };
             let spec = ContainerSpec { devices: vec![device], ..ContainerSpec::default() };
-            validate(&spec).err().unwrap_or_default()
+            validate(&spec).err().map(|error| error.to_string()).unwrap_or_default()
         };
         assert_eq!(device("/dev/null", "/dev/nothing", "rw"), "");
         assert!(device("/dev/null", "/dev/nothing", "x").contains("combination of r, w and m"));

@@ -18,7 +18,7 @@ use crate::plan::file;
 use crate::spec::Owner;
 use crate::state::Record;
 use crate::volume::VolumeStore;
-use crate::wire::Request;
+use crate::wire::{Request, ShimState};
 use crate::{EngineError, ExitStatus, Phase, cgroup};
 
 /// Exit code of a container if its exit was not observed.
@@ -27,19 +27,21 @@ const UNKNOWN_EXIT_CODE: i32 = 255;
 impl Engine {
     /// Loads all container records and reconnects to their shims.
     pub(super) async fn restore(&self) -> Result<(), EngineError> {
-        let root = self.inner.config.root.join("containers");
         let engine = self.clone();
-        let records = spawn_blocking(move || {
-            let entries = std::fs::read_dir(&root).map_err(EngineError::io("list containers"))?;
-            let load_entry = |entry: std::io::Result<std::fs::DirEntry>| {
-                engine.load_record(&entry.map_err(EngineError::io("list containers"))?.path())
-            };
-            entries.filter_map(|entry| load_entry(entry).transpose()).collect::<Result<Vec<_>, _>>()
-        });
-        for record in records.await?? {
+        for record in spawn_blocking(move || engine.load_records()).await?? {
             self.restore_container(record).await;
         }
         Ok(())
+    }
+
+    fn load_records(&self) -> Result<Vec<Record>, EngineError> {
+        let root = self.inner.config.root.join("containers");
+        let mut records = Vec::new();
+        for entry in std::fs::read_dir(root).map_err(EngineError::io("list containers"))? {
+            let entry = entry.map_err(EngineError::io("list containers"))?;
+            records.extend(self.load_record(&entry.path())?);
+        }
+        Ok(records)
     }
 
     /// Loads the record in a container directory. Unrelated directories and corrupt records are logged and skipped so
@@ -51,6 +53,7 @@ impl Engine {
             tracing::warn!("ignoring {location}: not a container directory");
             return Ok(None);
         };
+
         let file = path.join(file::RECORD);
         let text = match std::fs::read(&file) {
             Err(error) if error.kind() == ErrorKind::NotADirectory => {
@@ -69,6 +72,7 @@ impl Engine {
             }
             other => other.map_err(EngineError::io(format!("read {}", file.display())))?,
         };
+
         match serde_json::from_slice(&text) {
             Ok(record) => {
                 super::docker_config::write(&record, path);
@@ -93,6 +97,7 @@ impl Engine {
         if let Err(error) = cgroup::remove(&cgroup_path) {
             tracing::warn!(%error, "failed to remove cgroup {cgroup_path}");
         }
+
         super::ipc::unmount_shm(&self.run_dir(id));
         // A reboot may already have removed the directory.
         let _ = std::fs::remove_dir_all(self.run_dir(id));
@@ -100,27 +105,18 @@ impl Engine {
 
     /// Determines a container's phase from its shim or exit status, and registers the container.
     async fn restore_container(&self, record: Record) {
-        let (dir, run_dir) = (self.container_dir(&record.id), self.run_dir(&record.id));
+        let dir = self.container_dir(&record.id);
+        let run_dir = self.run_dir(&record.id);
         for name in record.volumes() {
             self.inner.volumes.acquire(name, &record.id);
         }
-        let state = match retry_transient(|| send_request(&run_dir, &Request::State)).await {
-            Ok(Response::State(state)) => Some(state),
-            // Without a shim, the container has exited. The shim may have written the exit status.
-            _ => {
-                if let Ok(call) = ShimCall::open(&run_dir, &Request::Wait).await {
-                    tracing::warn!(
-                        container = record.name,
-                        "shim is not responding; killing the shim and its container"
-                    );
-                    call.kill_shim();
-                }
-                None
-            }
-        };
+
+        // Without a shim, the container has exited. The shim may have written the exit status.
+        let state = query_or_kill_shim(&record, &run_dir).await;
         if state.is_none() && was_never_set_up(&record, &dir, &run_dir).await {
             return self.discard_incomplete(&record.id, &record.name).await;
         }
+
         let phase = match &state {
             Some(state) if state.started_at.is_some() => Phase::Running,
             Some(_) => Phase::Created,
@@ -133,18 +129,21 @@ impl Engine {
                 Phase::Exited(ExitStatus { node_restarted, ..status })
             }
         };
+
         let entry = Arc::new(ContainerEntry::new(record, phase.clone()));
         if let Some(state) = state {
             self.inner.volumes.restore_plugin_mounts(&entry.id, &entry.record().plugin_volumes);
             let is_paused = cgroup::freezer::is_frozen(&entry.record().plan.cgroup);
             let mut live = entry.live();
-            (live.pid, live.started_at) = (Some(state.pid), state.started_at);
+            live.pid = Some(state.pid);
+            live.started_at = state.started_at;
             live.is_paused = is_paused;
         } else {
             health::load_log(&entry, &self.container_dir(&entry.id)).await;
             let started = tokio::fs::read_to_string(run_dir.join(file::STARTED)).await;
             entry.live().started_at = started.ok().and_then(|text| text.parse().ok());
         }
+
         self.end_volume_pause(&entry);
         self.register(entry.clone());
         match phase {
@@ -160,17 +159,19 @@ impl Engine {
 
     pub(super) fn register(&self, entry: Arc<ContainerEntry>) {
         let mut table = self.table();
-        let (id, name) = (entry.id.clone(), entry.name());
-        table.ids_by_name.insert(name, id.clone());
-        table.by_id.insert(id, entry);
+        table.ids_by_name.insert(entry.name(), entry.id.clone());
+        table.by_id.insert(entry.id.clone(), entry);
     }
 
     /// Monitors a live container until it exits or the engine is dropped.
     pub(super) fn spawn_exit_monitor(&self, entry: Arc<ContainerEntry>) {
-        let (dir, run_dir) = (self.container_dir(&entry.id), self.run_dir(&entry.id));
-        let (closed, events) = (self.inner.shutdown.clone(), self.inner.events.clone());
+        let dir = self.container_dir(&entry.id);
+        let run_dir = self.run_dir(&entry.id);
+        let closed = self.inner.shutdown.clone();
+        let events = self.inner.events.clone();
         let volumes = self.inner.volumes.clone();
         let oom = OomReporter::new(matches!(*entry.phase.borrow(), Phase::Running));
+
         tokio::spawn(async move {
             tokio::select! {
                 () = closed.cancelled() => {}
@@ -180,16 +181,38 @@ impl Engine {
     }
 }
 
+/// Returns the state that the container's shim reports, or `None` if there is no shim. A shim that
+/// accepts connections but does not respond is killed.
+async fn query_or_kill_shim(record: &Record, run_dir: &Path) -> Option<ShimState> {
+    let response = retry_transient(|| send_request(run_dir, &Request::State)).await;
+    if let Ok(Response::State(state)) = response {
+        return Some(state);
+    }
+
+    if let Ok(call) = ShimCall::open(run_dir, &Request::Wait).await {
+        tracing::warn!(
+            container = record.name,
+            "shim is not responding; killing the shim and its container"
+        );
+        call.kill_shim();
+    }
+    None
+}
+
 /// Returns whether the previous daemon was killed before a shim set up this task container. Such a container never ran
 /// and can be created again.
 async fn was_never_set_up(record: &Record, dir: &Path, run_dir: &Path) -> bool {
-    let is_missing =
-        async |path: PathBuf| tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists);
+    // A reboot removes the run directory, so a missing PID file proves nothing after one.
     record.spec.owner == Owner::Task
         && !record.was_set_up
-        && !is_missing(run_dir.to_owned()).await
-        && is_missing(run_dir.join(file::PID)).await
-        && is_missing(dir.join(file::EXIT)).await
+        && !is_missing(run_dir).await
+        && is_missing(&run_dir.join(file::PID)).await
+        && is_missing(&dir.join(file::EXIT)).await
+}
+
+/// Returns `true` only if the file is known not to exist.
+async fn is_missing(path: &Path) -> bool {
+    tokio::fs::try_exists(path).await.is_ok_and(|exists| !exists)
 }
 
 /// Waits for the container to exit, then updates its state and emits the exit events.
@@ -203,6 +226,7 @@ async fn monitor_exit(
 ) {
     let cgroup = entry.record().plan.cgroup.clone();
     let report_oom = || emit(events, entry, ContainerAction::OutOfMemory);
+
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
             // Both a response and a closed connection indicate an exit. The details are in the exit file.
@@ -211,18 +235,22 @@ async fn monitor_exit(
             never = oom.watch(&cgroup, report_oom) => match never {},
         }
     }
+
     health::save_log(entry, &dir).await;
     let status = read_exit_status(dir, run_dir, cgroup).await;
     // Unmount before the exit becomes visible, so that a replacement can mount storage that allows only one user.
     volumes.unmount_plugin_volumes(&entry.id, &entry.record().plugin_volumes).await;
+
     {
         let mut live = entry.live();
-        (live.pid, live.is_paused) = (None, false);
+        live.pid = None;
+        live.is_paused = false;
     }
     entry.exited.send_replace(true);
     if oom.has_unreported_kill(&status) {
         report_oom();
     }
+
     // Update the phase first. Subscribers that see the `die` event or the health reset must already observe the exited phase.
     entry.phase.send_replace(Phase::Exited(status.clone()));
     emit(events, entry, ContainerAction::Die(status.code));
@@ -240,10 +268,12 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
     {
         return status;
     }
+
     let result = spawn_blocking(move || {
         let rebooted = !run_dir.exists();
         cgroup::kill(&cgroup);
         cgroup::remove(&cgroup).map_err(EngineError::io(format!("remove cgroup {cgroup}")))?;
+
         let reason = if rebooted { "the node was restarted" } else { "its shim was killed" };
         let status = unknown_exit(reason.to_owned());
         if let Err(error) = write_exit(&dir, &status) {
@@ -258,8 +288,12 @@ async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> Exi
 
 /// Returns the status for a container with an unobserved exit.
 fn unknown_exit(reason: String) -> ExitStatus {
-    let (code, finished_at) = (UNKNOWN_EXIT_CODE, now_nanos());
-    ExitStatus { code, finished_at, error: Some(reason), ..ExitStatus::default() }
+    ExitStatus {
+        code: UNKNOWN_EXIT_CODE,
+        finished_at: now_nanos(),
+        error: Some(reason),
+        ..ExitStatus::default()
+    }
 }
 
 /// Returns whether `name` is a valid container ID: 64 lowercase hexadecimal digits.

@@ -13,6 +13,7 @@ pub(super) async fn send_secrets(
 ) -> std::io::Result<()> {
     input.write_all(&zeroize::Zeroizing::new(serde_json::to_vec(&*env.0)?)).await?;
     input.write_all(b"\n").await?;
+
     for file in files {
         let header = FileHeader {
             target: file.target.clone(),

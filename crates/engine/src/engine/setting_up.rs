@@ -45,6 +45,7 @@ impl Engine {
         let wait = async {
             let mut ids = self.inner.setting_up.0.subscribe();
             let _ = ids.wait_for(|ids| !ids.contains(id)).await;
+
             let Ok(entry) = self.find_entry(id) else { return };
             if entry.id == id && entry.record().spec.owner == Owner::User && entry.is_set_up() {
                 let _ = entry.phase.subscribe().wait_for(|phase| *phase != Phase::Created).await;

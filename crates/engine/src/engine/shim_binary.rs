@@ -36,15 +36,18 @@ impl ShimBinary {
     /// Copies the binary at `path`.
     pub fn copy_from(path: &Path) -> io::Result<Self> {
         let mut source = File::open(path)?;
+
         let tmpfs = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
         fsconfig_set_string(&tmpfs, "mode", "0700")?;
         fsconfig_create(&tmpfs)?;
         let attributes = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NODEV;
         let root = fsmount(&tmpfs, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?;
+
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         // Restrict the copy to root so that other users in a container cannot read or execute it.
         let copy = openat(&root, FILE_NAME, flags, Mode::RUSR | Mode::XUSR)?;
         io::copy(&mut source, &mut File::from(copy))?;
+
         remount_read_only(&root)?;
         let file = openat(&root, FILE_NAME, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         Ok(Self { file })

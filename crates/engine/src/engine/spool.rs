@@ -112,6 +112,7 @@ impl Spool {
             self.changed.notify_one();
             return Ok(());
         }
+
         if queue.overflow.is_none() {
             let dir = dir.to_owned();
             let file = spawn_blocking(move || tempfile::tempfile_in(dir)).await??;
@@ -124,24 +125,11 @@ impl Spool {
         }
         let Some(overflow) = &mut queue.overflow else { return Ok(()) };
         if overflow.write_offset - overflow.read_offset > self.max_backlog {
-            return Err(io::Error::other(format!(
-                "unread output exceeds {} bytes",
-                self.max_backlog
-            )));
+            let message = format!("unread output exceeds {} bytes", self.max_backlog);
+            return Err(io::Error::other(message));
         }
-        let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
-        record.push(stream as u8);
-        record.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
-        record.extend_from_slice(bytes);
-        let (file, offset, length) =
-            (overflow.file.clone(), overflow.write_offset, record.len() as u64);
-        let dir = dir.to_owned();
-        spawn_blocking(move || {
-            swarm_disk::check_space(&dir, Level::Critical).map_err(io::Error::other)?;
-            file.write_all_at(&record, offset)
-        })
-        .await??;
-        overflow.write_offset += length;
+
+        overflow.append(dir, stream, bytes).await?;
         self.changed.notify_one();
         Ok(())
     }
@@ -187,35 +175,72 @@ impl Queue {
             self.memory_bytes -= chunk.1.len();
             return Some(Ok(chunk));
         }
+
         let overflow = self.overflow.as_mut()?;
-        let (file, offset) = (overflow.file.clone(), overflow.read_offset);
-        let read_chunk = spawn_blocking(move || -> io::Result<_> {
-            let mut header = [0; HEADER_LEN];
-            file.read_exact_at(&mut header, offset)?;
-            let length = u32::from_le_bytes([header[1], header[2], header[3], header[4]]);
-            let mut bytes = vec![0; length as usize];
-            file.read_exact_at(&mut bytes, offset + HEADER_LEN as u64)?;
-            let is_stderr = header[0] == LogStream::Stderr as u8;
-            Ok((if is_stderr { LogStream::Stderr } else { LogStream::Stdout }, Bytes::from(bytes)))
-        });
-        let chunk = read_chunk.await.unwrap_or_else(|error| Err(error.into()));
-        overflow.read_offset +=
-            chunk.as_ref().map_or(0, |(_, bytes)| (HEADER_LEN + bytes.len()) as u64);
+        let chunk = overflow.read_chunk().await;
         if overflow.read_offset == overflow.write_offset || chunk.is_err() {
             self.overflow = None;
         } else if overflow.read_offset - overflow.punched_offset >= PUNCH_HOLE_SIZE {
-            let (file, start, length) = (
-                overflow.file.clone(),
-                overflow.punched_offset,
-                overflow.read_offset - overflow.punched_offset,
-            );
-            overflow.punched_offset = overflow.read_offset;
-            // If the filesystem cannot punch holes, the space is released when the file is closed.
-            let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let _ = spawn_blocking(move || fallocate(&*file, flags, start, length)).await;
+            overflow.release_consumed_space().await;
         }
         Some(chunk)
     }
+}
+
+impl OverflowFile {
+    /// Appends a chunk, unless the filesystem of `dir` is almost full.
+    async fn append(&mut self, dir: &Path, stream: LogStream, bytes: &Bytes) -> io::Result<()> {
+        let mut record = Vec::with_capacity(HEADER_LEN + bytes.len());
+        record.push(stream as u8);
+        record.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
+        record.extend_from_slice(bytes);
+        let length = record.len() as u64;
+
+        let file = self.file.clone();
+        let offset = self.write_offset;
+        let dir = dir.to_owned();
+        spawn_blocking(move || {
+            swarm_disk::check_space(&dir, Level::Critical).map_err(io::Error::other)?;
+            file.write_all_at(&record, offset)
+        })
+        .await??;
+
+        self.write_offset += length;
+        Ok(())
+    }
+
+    async fn read_chunk(&mut self) -> io::Result<Chunk> {
+        let file = self.file.clone();
+        let offset = self.read_offset;
+        let (stream, bytes) = spawn_blocking(move || read_chunk_at(&file, offset)).await??;
+
+        self.read_offset += (HEADER_LEN + bytes.len()) as u64;
+        Ok((stream, bytes))
+    }
+
+    async fn release_consumed_space(&mut self) {
+        let file = self.file.clone();
+        let start = self.punched_offset;
+        let length = self.read_offset - start;
+        self.punched_offset = self.read_offset;
+
+        // If the filesystem cannot punch holes, the space is released when the file is closed.
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        let _ = spawn_blocking(move || fallocate(&*file, flags, start, length)).await;
+    }
+}
+
+fn read_chunk_at(file: &File, offset: u64) -> io::Result<Chunk> {
+    let mut header = [0; HEADER_LEN];
+    file.read_exact_at(&mut header, offset)?;
+    let [stream_id, length @ ..] = header;
+
+    let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
+    file.read_exact_at(&mut bytes, offset + HEADER_LEN as u64)?;
+
+    let is_stderr = stream_id == LogStream::Stderr as u8;
+    let stream = if is_stderr { LogStream::Stderr } else { LogStream::Stdout };
+    Ok((stream, Bytes::from(bytes)))
 }
 
 #[cfg(test)]

@@ -20,16 +20,22 @@ impl Engine {
     pub async fn rename(&self, id: &str, name: &str) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
+
+        // The container holds both names until the record is written.
         let old_name = entry.name();
         self.reserve_name(name, &entry.id)?;
-        let result = self.update_record(&entry, |record| {
-            for field in [&mut record.name, &mut record.spec.name, &mut record.plan.name] {
-                name.clone_into(field);
-            }
-        });
-        let result = result.await;
-        self.table().ids_by_name.remove(if result.is_ok() { old_name.as_str() } else { name });
+        let result = self
+            .update_record(&entry, |record| {
+                for field in [&mut record.name, &mut record.spec.name, &mut record.plan.name] {
+                    name.clone_into(field);
+                }
+            })
+            .await;
+
+        let unused_name = if result.is_ok() { old_name.as_str() } else { name };
+        self.table().ids_by_name.remove(unused_name);
         result?;
+
         emit(&self.inner.events, &entry, ContainerAction::Rename(old_name));
         Ok(())
     }
@@ -57,12 +63,14 @@ impl Engine {
     pub async fn set_resolv_conf(&self, id: &str, text: String) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
-        let (path, contents) =
-            (self.container_dir(&entry.id).join(super::resolv_conf::FILE_NAME), text.clone());
+
         // Write in place because the file is bind-mounted.
-        let write =
-            move || std::fs::write(path, contents).map_err(EngineError::io("write resolv.conf"));
-        spawn_blocking(write).await??;
+        let path = self.container_dir(&entry.id).join(super::resolv_conf::FILE_NAME);
+        let contents = text.clone();
+        spawn_blocking(move || std::fs::write(path, contents))
+            .await?
+            .map_err(EngineError::io("write resolv.conf"))?;
+
         self.update_record(&entry, |record| record.spec.resolv_conf = Some(text)).await
     }
 
@@ -74,17 +82,19 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
+
         if entry.is_set_up() {
             let mut plan = entry.record().plan_with_cdi_edits();
             plan.resources.clone_from(&resources);
             let context = EngineError::io(format!("update resource limits of {}", entry.name()));
             spawn_blocking(move || running::apply_limits(&plan).map_err(context)).await??;
         }
-        let change = |record: &mut Record| {
+
+        self.update_record(&entry, |record| {
             record.plan.resources.clone_from(&resources);
             record.spec.resources = resources;
-        };
-        self.update_record(&entry, change).await?;
+        })
+        .await?;
         emit(&self.inner.events, &entry, ContainerAction::Update);
         Ok(())
     }
@@ -97,6 +107,7 @@ impl Engine {
     ) -> Result<(), EngineError> {
         let mut record = Record::clone(&entry.record());
         change(&mut record);
+
         let record = Arc::new(record);
         self.write_record(record.clone()).await?;
         *entry.record.write() = record;
@@ -116,6 +127,7 @@ impl Engine {
         if *entry.phase.borrow() != Phase::Running || entry.live().is_paused {
             return Err(invalid_state(&entry, "pause"));
         }
+
         self.set_frozen(&entry, true).await?;
         emit(&self.inner.events, &entry, ContainerAction::Pause);
         Ok(())
@@ -143,11 +155,10 @@ impl Engine {
     }
 
     async fn set_frozen(&self, entry: &ContainerEntry, is_frozen: bool) -> Result<(), EngineError> {
-        let (cgroup_path, context) =
-            (entry.record().plan.cgroup.clone(), "freeze or thaw container");
-        let freeze =
-            move || freezer::set_frozen(&cgroup_path, is_frozen).map_err(EngineError::io(context));
-        spawn_blocking(freeze).await??;
+        let cgroup_path = entry.record().plan.cgroup.clone();
+        spawn_blocking(move || freezer::set_frozen(&cgroup_path, is_frozen))
+            .await?
+            .map_err(EngineError::io("freeze or thaw container"))?;
         entry.set_paused(is_frozen);
         Ok(())
     }

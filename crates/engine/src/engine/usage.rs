@@ -55,23 +55,20 @@ impl Engine {
         &self,
         containers: &[ContainerState],
     ) -> Result<Vec<Sample>, EngineError> {
-        let cgroup_and_pid = |container: &ContainerState| {
+        let mut cgroups = Vec::with_capacity(containers.len());
+        let mut pids = Vec::with_capacity(containers.len());
+        for container in containers {
             let plan = container.plan();
+            cgroups.push(plan.cgroup.clone());
             // Host interfaces are not attributed to a container.
-            let has_netns = !matches!(plan.network, NetworkMode::Host);
-            (plan.cgroup.clone(), container.pid.filter(|_| has_netns))
-        };
-        let sources: Vec<_> = containers.iter().map(cgroup_and_pid).collect();
-        spawn_blocking(move || {
-            let usages = usage::basic_usage(sources.iter().map(|(cgroup, _)| cgroup.as_str()));
-            let sample = |((_, pid), basics): (&(_, Option<i32>), usage::BasicUsage)| {
-                let (received_bytes, sent_bytes) =
-                    pid.map_or((0, 0), |pid| total_bytes(&read_traffic(pid)));
-                Sample { cpu: basics.cpu, memory: basics.memory, received_bytes, sent_bytes }
-            };
-            Ok(sources.iter().zip(usages).map(sample).collect())
-        })
-        .await?
+            pids.push(if matches!(plan.network, NetworkMode::Host) { None } else { container.pid });
+        }
+
+        let samples = spawn_blocking(move || {
+            let usages = usage::basic_usage(cgroups.iter().map(String::as_str));
+            usages.into_iter().zip(pids).map(|(usage, pid)| sample(usage, pid)).collect()
+        });
+        Ok(samples.await?)
     }
 
     /// Returns the disk usage of the container's writable layer in bytes, excluding volumes.
@@ -100,9 +97,11 @@ impl Engine {
         // reading the cgroups: if the process is not exiting now, it was not exiting then.
         let files = spawn_blocking(move || io::Result::Ok((read("cgroup")?, read("stat")?)));
         let (groups, stat) = files.await.map_err(io::Error::other)??;
+
         if is_exiting(&stat) {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         let table = self.table();
         let entry = groups.split(['/', '\n']).find_map(|name| table.by_id.get(name));
         Ok(entry.map(|entry| entry.state()))
@@ -122,12 +121,18 @@ pub fn read_traffic(pid: i32) -> BTreeMap<String, Traffic> {
     text.lines().filter_map(parse_interface).collect()
 }
 
-/// Returns the total bytes received and sent, excluding loopback traffic.
-fn total_bytes(interfaces: &BTreeMap<String, Traffic>) -> (u64, u64) {
-    let external = interfaces.iter().filter(|(name, _)| *name != "lo");
-    external.fold((0, 0), |(received, sent), (_, traffic)| {
-        (received + traffic.received.bytes, sent + traffic.sent.bytes)
-    })
+/// Adds the traffic in the network namespace of `pid`, except for loopback, to a cgroup's usage.
+fn sample(usage: usage::BasicUsage, pid: Option<i32>) -> Sample {
+    let mut sample = Sample { cpu: usage.cpu, memory: usage.memory, ..Sample::default() };
+    let Some(pid) = pid else { return sample };
+
+    for (interface, traffic) in read_traffic(pid) {
+        if interface != "lo" {
+            sample.received_bytes += traffic.received.bytes;
+            sample.sent_bytes += traffic.sent.bytes;
+        }
+    }
+    sample
 }
 
 /// Returns whether a process is exiting. In `/proc/PID/stat`, the flags are the seventh field after the parenthesized
@@ -143,12 +148,14 @@ fn parse_interface(line: &str) -> Option<(String, Traffic)> {
     let (name, numbers) = line.split_once(':')?;
     let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|n| n.parse().ok()).collect();
     let (received, sent) = numbers.split_at_checked(8)?;
-    let counters = |values: &[u64]| {
-        let [bytes, packets, errors, dropped, ..] = *values else { return None };
-        Some(TrafficCounters { bytes, packets, errors, dropped })
-    };
+
     let traffic = Traffic { received: counters(received)?, sent: counters(sent)? };
     Some((name.trim().to_owned(), traffic))
+}
+
+fn counters(values: &[u64]) -> Option<TrafficCounters> {
+    let [bytes, packets, errors, dropped, ..] = *values else { return None };
+    Some(TrafficCounters { bytes, packets, errors, dropped })
 }
 
 #[cfg(test)]

@@ -68,7 +68,9 @@ impl VolumePause {
 impl Drop for VolumePause {
     /// Unpauses synchronously, because a spawned task would not run if the daemon is stopping.
     fn drop(&mut self) {
-        self.paused.iter().for_each(|entry| self.engine.end_volume_pause(entry));
+        for entry in &self.paused {
+            self.engine.end_volume_pause(entry);
+        }
     }
 }
 
@@ -88,34 +90,50 @@ impl Engine {
         operation_id: &str,
     ) -> Result<(), EngineError> {
         let users = self.lock_users(name, is_running).await?;
-        let (id, operation_id) = (id.clone(), operation_id.to_owned());
-        let fence =
-            move |store: &volume::VolumeStore, name: &str| store.fence(name, &id, &operation_id);
-        self.inner.volumes.modify_if_idle(name, users.ids(), users, fence).await
+        let id = id.clone();
+        let operation_id = operation_id.to_owned();
+        self.inner
+            .volumes
+            .modify_if_idle(name, users.ids(), users, move |store, name| {
+                store.fence(name, &id, &operation_id)
+            })
+            .await
     }
 
     /// Moves the outdated copy `id` out of the volume namespace. Fails if a container has mounted it. Exited containers
     /// keep their reference to the name.
     pub async fn retire_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
-        let (users, id) = (self.lock_users(name, ContainerEntry::is_set_up).await?, id.clone());
-        let retire = move |store: &volume::VolumeStore, name: &str| store.retire(name, &id);
-        self.inner.volumes.modify_if_idle(name, users.ids(), users, retire).await
+        let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
+        let id = id.clone();
+        self.inner
+            .volumes
+            .modify_if_idle(name, users.ids(), users, move |store, name| store.retire(name, &id))
+            .await
     }
 
     /// Makes the sealed copy `id` the volume `name`. An unrelated volume of that name becomes `NAME.replaced-TIMESTAMP`.
     /// Fails if a container has mounted it.
     pub async fn promote_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
-        let (users, id) = (self.lock_users(name, ContainerEntry::is_set_up).await?, id.clone());
-        let promote = move |store: &volume::VolumeStore, name: &str| store.promote(name, &id);
-        self.inner.volumes.modify_if_idle(name, users.ids(), users, promote).await
+        let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
+        let id = id.clone();
+        self.inner
+            .volumes
+            .modify_if_idle(name, users.ids(), users, move |store, name| store.promote(name, &id))
+            .await
     }
 
     /// Pauses all running containers that use the volume.
     pub async fn pause_volume_users(&self, name: &str) -> Result<VolumePause, EngineError> {
         let users = self.lock_users(name, |_| false).await?;
         let running = users.entries.iter().filter(|entry| is_running(entry)).cloned().collect();
-        let (engine, volume) = (self.clone(), name.to_owned());
-        let mut pause = VolumePause { engine, volume, users, running, paused: Vec::new() };
+        let mut pause = VolumePause {
+            engine: self.clone(),
+            volume: name.to_owned(),
+            users,
+            running,
+            paused: Vec::new(),
+        };
+
         let paused = spawn_blocking(move || pause.pause_all().map(|()| pause)).await?;
         paused.map_err(EngineError::io(format!("pause the containers of volume {name}")))
     }
@@ -126,6 +144,7 @@ impl Engine {
         if !marker.exists() {
             return;
         }
+
         if entry.is_set_up()
             && let Err(error) = freezer::set_frozen(&entry.record().plan.cgroup, false)
         {
@@ -134,6 +153,7 @@ impl Engine {
         if std::mem::take(&mut entry.live().is_paused) {
             emit(&self.inner.events, entry, ContainerAction::Unpause);
         }
+
         // The container's next start also removes the marker.
         let _ = std::fs::remove_file(marker);
     }
@@ -148,9 +168,12 @@ impl Engine {
         name: &str,
         is_busy: fn(&ContainerEntry) -> bool,
     ) -> Result<LockedUsers, EngineError> {
-        let (mut entries, mut guards) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut guards = Vec::new();
         let in_use = |container| EngineError::VolumeInUse { volume: name.to_owned(), container };
+
         for id in self.inner.volumes.containers_using(name) {
+            // A user without an entry is still being created.
             let entry = self.find_entry(&id).map_err(|_| in_use(id))?;
             match timeout(LOCK_TIMEOUT, entry.op_lock.lock()).await {
                 Ok(guard) if !is_busy(&entry) => guards.push(guard),

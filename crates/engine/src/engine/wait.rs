@@ -25,8 +25,10 @@ impl Engine {
         condition: WaitCondition,
     ) -> Result<impl Future<Output = ExitStatus> + Send + use<>, EngineError> {
         let entry = self.find_entry(id)?;
-        let (mut phase, mut last_exit) = (entry.phase.subscribe(), entry.last_exit.subscribe());
+        let mut phase = entry.phase.subscribe();
+        let mut last_exit = entry.last_exit.subscribe();
         let mut removed = entry.removed.subscribe();
+
         Ok(async move {
             // A dropped sender also indicates that the container was removed.
             let removal = async { drop(removed.wait_for(|removed| *removed).await) };

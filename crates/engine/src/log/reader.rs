@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::{mpsc, watch};
 
-use super::{Cursor, LogLine, LogOptions, Position, WriterSettings};
+use super::{Batch, Cursor, LogLine, LogOptions, Position, WriterSettings};
 
 /// Maximum number of lines buffered per reader. At 16 KiB per line, this uses at most 4 MiB.
 const READ_AHEAD_LINES: usize = 256;
@@ -45,22 +45,15 @@ async fn stream_lines(
     sender: &mpsc::Sender<LineResult>,
 ) -> io::Result<()> {
     let (mut cursor, dirs) = open(&dir, &options).await?;
-    let watcher = options.follow.then(|| Watcher::new(&dirs)).transpose().unwrap_or_else(|error| {
-        // The inotify watch limit may be exhausted; fall back to polling.
-        tracing::debug!(
-            error = %swarm_disk::ErrorDisplay(&error),
-            "failed to watch log; falling back to polling"
-        );
-        None
-    });
+    let watcher = if options.follow { watch(&dirs) } else { None };
+
     loop {
         // Check for exit before reading the log so that the final lines are not missed.
         let done = *exited.borrow() || !options.follow;
+
         loop {
-            let dir = dir.clone();
-            let read = move || cursor.read_batch(&dir, BATCH_SIZE).map(|batch| (cursor, batch));
             let batch;
-            (cursor, batch) = tokio::task::spawn_blocking(read).await??;
+            (cursor, batch) = read_batch(cursor, dir.clone()).await?;
             for line in batch.lines.into_iter().filter(|line| options.matches(line)) {
                 if sender.send(Ok(line)).await.is_err() {
                     return Ok(());
@@ -73,6 +66,7 @@ async fn stream_lines(
         if done {
             return Ok(());
         }
+
         let notified = async {
             match &watcher {
                 Some(watcher) => watcher.changed().await,
@@ -89,14 +83,39 @@ async fn stream_lines(
     }
 }
 
+/// Returns `None` if the log has to be polled, for example because no inotify watch is left.
+fn watch(dirs: &[PathBuf]) -> Option<Watcher> {
+    match Watcher::new(dirs) {
+        Ok(watcher) => Some(watcher),
+        Err(error) => {
+            tracing::debug!(
+                error = %swarm_disk::ErrorDisplay(&error),
+                "failed to watch log; falling back to polling"
+            );
+            None
+        }
+    }
+}
+
+/// Reads on a blocking thread, which needs to own the cursor.
+async fn read_batch(mut cursor: Cursor, dir: PathBuf) -> io::Result<(Cursor, Batch)> {
+    tokio::task::spawn_blocking(move || {
+        let batch = cursor.read_batch(&dir, BATCH_SIZE)?;
+        Ok((cursor, batch))
+    })
+    .await?
+}
+
 /// Returns the initial cursor and the directories in which the log changes.
 async fn open(dir: &Path, options: &LogOptions) -> io::Result<(Cursor, Vec<PathBuf>)> {
-    let (dir, options) = (dir.to_owned(), *options);
+    let dir = dir.to_owned();
+    let options = *options;
     tokio::task::spawn_blocking(move || {
         let cursor = match options.tail {
             Some(lines) => Cursor::before_end(&dir, lines, &options)?,
             None => Cursor::new(Position::START),
         };
+
         let json_file = WriterSettings::load(&dir).json_file;
         let json_dir = json_file.as_deref().and_then(Path::parent).map(Path::to_owned);
         Ok((cursor, json_dir.into_iter().chain([dir]).collect()))
@@ -118,6 +137,7 @@ impl Watcher {
         }
         // SAFETY: `raw` is a newly created descriptor with no other owner.
         let fd = unsafe { OwnedFd::from_raw_fd(raw) };
+
         let mask = libc::IN_MODIFY | libc::IN_CREATE;
         for dir in dirs {
             let path = std::ffi::CString::new(dir.as_os_str().as_bytes())?;
@@ -126,6 +146,7 @@ impl Watcher {
                 return Err(io::Error::last_os_error());
             }
         }
+
         // SAFETY: the owned descriptor remains open and unchanged while it is registered.
         Ok(Self { fd: unsafe { AsyncFd::register(fd)? } })
     }

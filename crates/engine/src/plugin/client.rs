@@ -142,18 +142,22 @@ impl Plugin {
         let response = timeout(method.timeout, self.exchange(method, body)).await;
         self.is_unresponsive.store(response.is_err(), Ordering::Relaxed);
         let (status, body) = response.map_err(|_| self.timeout_error(method))??;
-        let failure = serde_json::from_slice::<Failure>(&body).ok();
-        let message = match failure.and_then(|f| f.message).filter(|text| !text.is_empty()) {
-            Some(message) => message,
-            None if status.is_success() => {
-                let body: &[u8] = if body.trim_ascii().is_empty() { b"{}" } else { &body };
-                let decoded = serde_json::from_slice(body);
-                return decoded.map_err(|error| self.invalid_response(method, &error.to_string()));
-            }
-            None => format!("{status}: {}", String::from_utf8_lossy(&body)),
-        };
-        let (plugin, message) = (self.name.clone(), sanitize(&message));
-        Err(PluginError::Rejected { plugin, method: method.name, message })
+
+        // A plugin can report an error with any status.
+        if let Ok(Failure { message: Some(message) }) = serde_json::from_slice(&body)
+            && !message.is_empty()
+        {
+            return Err(self.rejection(method, &message));
+        }
+        if !status.is_success() {
+            return Err(
+                self.rejection(method, &format!("{status}: {}", String::from_utf8_lossy(&body)))
+            );
+        }
+
+        let body: &[u8] = if body.trim_ascii().is_empty() { b"{}" } else { &body };
+        serde_json::from_slice(body)
+            .map_err(|error| self.invalid_response(method, &error.to_string()))
     }
 
     async fn exchange(
@@ -179,16 +183,25 @@ impl Plugin {
     }
 
     async fn client(&self) -> Result<&Client, PluginError> {
-        let build = || async {
-            let address = self.address.clone();
-            let reason = match spawn_blocking(move || address.build_client()).await {
-                Ok(Ok(client)) => return Ok(client),
-                Ok(Err(error)) => error.to_string(),
-                Err(error) => error.to_string(),
-            };
-            Err(PluginError::InvalidSpec { plugin: self.name.clone(), reason })
+        self.client.get_or_try_init(|| self.build_client()).await
+    }
+
+    async fn build_client(&self) -> Result<Client, PluginError> {
+        let address = self.address.clone();
+        let reason = match spawn_blocking(move || address.build_client()).await {
+            Ok(Ok(client)) => return Ok(client),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => error.to_string(),
         };
-        self.client.get_or_try_init(build).await
+        Err(PluginError::InvalidSpec { plugin: self.name.clone(), reason })
+    }
+
+    fn rejection(&self, method: Method, message: &str) -> PluginError {
+        PluginError::Rejected {
+            plugin: self.name.clone(),
+            method: method.name,
+            message: sanitize(message),
+        }
     }
 
     fn connect_error(&self, reason: &str) -> PluginError {
@@ -212,7 +225,10 @@ impl Plugin {
     }
 
     pub(super) fn invalid_response(&self, method: Method, reason: &str) -> PluginError {
-        let (plugin, reason) = (self.name.clone(), sanitize(reason));
-        PluginError::InvalidResponse { plugin, method: method.name, reason }
+        PluginError::InvalidResponse {
+            plugin: self.name.clone(),
+            method: method.name,
+            reason: sanitize(reason),
+        }
     }
 }

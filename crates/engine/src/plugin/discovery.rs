@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -30,64 +30,102 @@ struct JsonSpec {
     tls: Option<TlsConfig>,
 }
 
+/// A spec file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{path}: {source}")]
+pub(super) struct InvalidSpecFile {
+    path: PathBuf,
+    source: SpecError,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SpecError {
+    #[error(
+        "invalid address \"{}\": expected a unix://, tcp://, http:// or https:// URL",
+        sanitize(.0)
+    )]
+    InvalidAddress(String),
+    #[error("TLSConfig requires an https:// or tcp:// address")]
+    UnusedTls,
+    #[error("{}", sanitize(&.0.to_string()))]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 /// Returns the address of each plugin, or the reason that its spec file is invalid. Performs blocking I/O.
-pub(super) fn scan(dirs: &[PathBuf]) -> BTreeMap<String, Result<Address, String>> {
-    // The directories usually do not exist.
-    let entries = dirs.iter().flat_map(fs::read_dir).flat_map(|dir| dir.take(MAX_ENTRIES));
-    let file_names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let names: BTreeSet<String> = file_names.map(|name| plugin_name(&name).to_owned()).collect();
-    let names = names.into_iter().filter(|name| !is_local_driver(name));
-    names.filter_map(|name| find(dirs, &name).map(|address| (name, address))).collect()
+pub(super) fn scan(dirs: &[PathBuf]) -> BTreeMap<String, Result<Address, InvalidSpecFile>> {
+    let mut names = BTreeSet::new();
+    for dir in dirs {
+        // The directories usually do not exist.
+        let Ok(entries) = fs::read_dir(dir) else { continue };
+        for entry in entries.take(MAX_ENTRIES).flatten() {
+            if let Some(file_name) = entry.file_name().to_str() {
+                names.insert(plugin_name(file_name).to_owned());
+            }
+        }
+    }
+
+    let mut plugins = BTreeMap::new();
+    for name in names {
+        if !is_local_driver(&name)
+            && let Some(address) = find(dirs, &name)
+        {
+            plugins.insert(name, address);
+        }
+    }
+    plugins
 }
 
 fn plugin_name(file_name: &str) -> &str {
-    let parts = file_name.rsplit_once('.').filter(|(_, extension)| EXTENSIONS.contains(extension));
-    parts.map_or(file_name, |(name, _)| name)
+    match file_name.rsplit_once('.') {
+        Some((name, extension)) if EXTENSIONS.contains(&extension) => name,
+        _ => file_name,
+    }
 }
 
-fn find(dirs: &[PathBuf], name: &str) -> Option<Result<Address, String>> {
-    EXTENSIONS.iter().find_map(|extension| {
+/// Returns the address from the file of the plugin `name` that takes precedence.
+fn find(dirs: &[PathBuf], name: &str) -> Option<Result<Address, InvalidSpecFile>> {
+    for extension in EXTENSIONS {
         let file = format!("{name}.{extension}");
-        let mut paths = dirs.iter().flat_map(|dir| [dir.join(&file), dir.join(name).join(&file)]);
-        paths.find_map(|path| {
-            let kind = fs::metadata(&path).ok()?.file_type();
-            match *extension {
-                "sock" => kind.is_socket().then_some(Ok(Address::Unix(path))),
-                _ => kind.is_file().then(|| {
-                    read_spec(&path).map_err(|reason| format!("{}: {reason}", path.display()))
-                }),
+        for path in dirs.iter().flat_map(|dir| [dir.join(&file), dir.join(name).join(&file)]) {
+            let Ok(metadata) = fs::metadata(&path) else { continue };
+
+            if extension == "sock" && metadata.file_type().is_socket() {
+                return Some(Ok(Address::Unix(path)));
             }
-        })
-    })
+            if extension != "sock" && metadata.is_file() {
+                return Some(read_spec(&path).map_err(|source| InvalidSpecFile { path, source }));
+            }
+        }
+    }
+    None
 }
 
-fn read_spec(path: &Path) -> Result<Address, String> {
+fn read_spec(path: &Path) -> Result<Address, SpecError> {
     let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_SPEC_SIZE).read_to_string(&mut text));
-    read.map_err(|error| error.to_string())?;
+    File::open(path)?.take(MAX_SPEC_SIZE).read_to_string(&mut text)?;
+
     if path.extension().is_some_and(|extension| extension == "spec") {
         return parse_address(text.trim(), TlsConfig::default());
     }
-    let spec: JsonSpec = serde_json::from_str(&text).map_err(|e| sanitize(&e.to_string()))?;
+    let spec: JsonSpec = serde_json::from_str(&text)?;
     parse_address(&spec.address, spec.tls.unwrap_or_default())
 }
 
 /// Parses the URL of a plugin. `tcp://` uses TLS if the configuration names a certificate.
-fn parse_address(text: &str, tls: TlsConfig) -> Result<Address, String> {
-    let invalid = || {
-        let text = sanitize(text);
-        format!("invalid address \"{text}\": expected a unix://, tcp://, http:// or https:// URL")
-    };
+fn parse_address(text: &str, tls: TlsConfig) -> Result<Address, SpecError> {
+    let invalid = || SpecError::InvalidAddress(text.to_owned());
+
     let (scheme, rest) = text.split_once("://").ok_or_else(invalid)?;
     let scheme = match (scheme, tls.has_certificates()) {
         ("unix", false) if rest.starts_with('/') => return Ok(Address::Unix(rest.into())),
         ("tcp" | "http", false) => "http",
         ("https", _) | ("tcp", true) => "https",
-        ("unix" | "http", true) => {
-            return Err("TLSConfig requires an https:// or tcp:// address".to_owned());
-        }
+        ("unix" | "http", true) => return Err(SpecError::UnusedTls),
         _ => return Err(invalid()),
     };
+
     let url = Url::parse(&format!("{scheme}://{rest}")).map_err(|_| invalid())?;
     Ok(Address::Tcp { url, tls })
 }
@@ -120,14 +158,19 @@ mod tests {
         }
         let found = scan(&[path("etc"), path("missing"), path("run")]);
         assert!(found.keys().eq(["a.b", "bad", "nested", "plain", "tls", "unix"]), "{found:?}");
-        assert_eq!(found["a.b"], Ok(Address::Unix(path("run/a.b.sock"))));
-        assert_eq!(found["nested"], Ok(Address::Unix(path("run/nested/nested.sock"))));
-        assert_eq!(found["unix"], Ok(Address::Unix("/u.sock".into())));
+        assert_eq!(*found["a.b"].as_ref().unwrap(), Address::Unix(path("run/a.b.sock")));
+        assert_eq!(
+            *found["nested"].as_ref().unwrap(),
+            Address::Unix(path("run/nested/nested.sock"))
+        );
+        assert_eq!(*found["unix"].as_ref().unwrap(), Address::Unix("/u.sock".into()));
         for (name, expected) in [("plain", "http://127.0.0.1:81/"), ("tls", "https://host:82/")] {
             assert!(
                 matches!(&found[name], Ok(Address::Tcp { url, .. }) if url.as_str() == expected)
             );
         }
-        assert!(found["bad"].as_ref().unwrap_err().contains("bad.spec: invalid address"));
+        assert!(
+            found["bad"].as_ref().unwrap_err().to_string().contains("bad.spec: invalid address")
+        );
     }
 }

@@ -84,6 +84,14 @@ pub(crate) struct HostPath {
     pub relative: PathBuf,
 }
 
+/// A mount point that is not a plain path below the plugin's mount directory.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("mount point {path:?} is not a path below {plugin_dir}")]
+struct InvalidMountPoint {
+    path: String,
+    plugin_dir: PathBuf,
+}
+
 impl Plugin {
     async fn call_driver<T: DeserializeOwned>(
         &self,
@@ -113,7 +121,7 @@ impl Plugin {
         let response: PathResponse = self.call_driver(MOUNT, request).await?;
         let path = response.mountpoint.unwrap_or_default();
         to_host_path(&path, self.mount_prefix.as_ref())
-            .map_err(|reason| self.invalid_response(MOUNT, &reason))
+            .map_err(|error| self.invalid_response(MOUNT, &error.to_string()))
     }
 
     pub async fn unmount(&self, name: &str, id: &str) -> Result<(), PluginError> {
@@ -171,17 +179,21 @@ impl Plugin {
     }
 }
 
-fn to_host_path(text: &str, prefix: Option<&(PathBuf, PathBuf)>) -> Result<HostPath, String> {
+/// Converts a mount point in the plugin; see [`super::Endpoint::mount_prefix`].
+fn to_host_path(
+    text: &str,
+    prefix: Option<&(PathBuf, PathBuf)>,
+) -> Result<HostPath, InvalidMountPoint> {
     let root = Path::new("/");
     let (plugin_dir, host_dir) = prefix.map_or((root, root), |(plugin, host)| (plugin, host));
-    let is_plain = |relative: &&Path| {
-        relative.components().all(|component| matches!(component, Component::Normal(_)))
-            && !text.contains(char::is_control)
-    };
-    match Path::new(text).strip_prefix(plugin_dir).ok().filter(is_plain) {
-        Some(relative) => Ok(HostPath { root: host_dir.to_owned(), relative: relative.to_owned() }),
-        None => Err(format!("mount point {text:?} is not a path below {}", plugin_dir.display())),
+
+    if let Ok(relative) = Path::new(text).strip_prefix(plugin_dir)
+        && relative.components().all(|component| matches!(component, Component::Normal(_)))
+        && !text.contains(char::is_control)
+    {
+        return Ok(HostPath { root: host_dir.to_owned(), relative: relative.to_owned() });
     }
+    Err(InvalidMountPoint { path: text.to_owned(), plugin_dir: plugin_dir.to_owned() })
 }
 
 #[cfg(test)]

@@ -73,13 +73,16 @@ impl VolumeStore {
                 copies.active.insert(name, copy);
             }
         }
+
         let dir = self.root.join(COPIES_DIR);
         for name in entry_names(&dir)? {
             match parse_dir_name(&name) {
                 Some((id, STAGED)) => {
                     copies.staged.insert(id, dir.join(&name).join(SEAL_FILE).try_exists()?);
                 }
-                Some((id, RETIRED)) => drop(copies.retired.insert(id)),
+                Some((id, RETIRED)) => {
+                    copies.retired.insert(id);
+                }
                 _ => {}
             }
         }
@@ -96,26 +99,35 @@ impl VolumeStore {
         mut labels: BTreeMap<String, String>,
     ) -> Result<(), EngineError> {
         check_name(name)?;
-        let (name, id) = (name.to_owned(), id.clone());
+        let name = name.to_owned();
+        let id = id.clone();
+
         self.modify(move |store| {
-            let (lock, dir) = (store.volume_lock(&name), store.root.join(&name));
+            let dir = store.root.join(&name);
+            let lock = store.volume_lock(&name);
             let _guard = lock.lock();
+
             let existing = match store.load(&name) {
                 Err(EngineError::VolumeNotFound(_)) => None,
                 other => Some(other?),
             };
             let is_new = existing.is_none();
             let mut volume = existing.unwrap_or_else(|| record::new(&dir, &name));
-            if volume.copy.is_some() && volume.copy != previous && volume.copy.as_ref() != Some(&id)
+            if let Some(stamp) = &volume.copy
+                && *stamp != id
+                && Some(stamp) != previous.as_ref()
             {
                 return Err(EngineError::WrongCopy(name));
             }
+
+            // If both have a label, the existing volume's value is kept.
             labels.append(&mut volume.labels);
             let volume = Volume { labels, copy: Some(id), anonymous: false, ..volume };
             swarm_disk::with_reserved_space(&dir, || fs::create_dir_all(dir.join(VOLUME_DATA_DIR)))
                 .and_then(|()| record::write(&dir, &volume))
                 .and_then(|()| sync_dir(&store.root))
                 .map_err(EngineError::io(format!("create volume {name}")))?;
+
             if is_new {
                 store.emit(VolumeAction::Create, &name);
             }
@@ -126,22 +138,30 @@ impl VolumeStore {
 
     /// Creates the staging directory of a copy, or returns the existing one so that the operation can resume.
     pub async fn stage(&self, id: &CopyId, operation_id: &str) -> Result<StagedCopy, EngineError> {
-        let (dir, operation_id) = (self.copy_dir(id, STAGED)?, operation_id.to_owned());
+        let dir = self.copy_dir(id, STAGED)?;
+        let operation_id = operation_id.to_owned();
         self.modify(move |store| {
-            let create = || {
-                let seal = read_marker(&dir.join(SEAL_FILE))?;
-                let is_sealed = seal.as_ref() == Some(&operation_id);
-                // Managers that were recovered from a snapshot can allocate a generation again.
-                if seal.is_some() && !is_sealed {
-                    store.discard(&dir)?;
-                }
-                store.create_copies_dir()?;
-                fs::create_dir_all(dir.join(VOLUME_DATA_DIR))?;
-                Ok(StagedCopy { data_dir: dir.join(VOLUME_DATA_DIR), is_sealed })
-            };
-            create().map_err(EngineError::io("create staging directory"))
+            store
+                .create_staging_dir(&dir, &operation_id)
+                .map_err(EngineError::io("create staging directory"))
         })
         .await
+    }
+
+    fn create_staging_dir(&self, dir: &Path, operation_id: &str) -> io::Result<StagedCopy> {
+        let seal = read_marker(&dir.join(SEAL_FILE))?;
+        let is_sealed = seal.as_deref() == Some(operation_id);
+
+        // Managers that were recovered from a snapshot can allocate a generation again. A copy that
+        // another operation has sealed then has unrelated content.
+        if seal.is_some() && !is_sealed {
+            self.discard(dir)?;
+        }
+
+        let data_dir = dir.join(VOLUME_DATA_DIR);
+        self.create_copies_dir()?;
+        fs::create_dir_all(&data_dir)?;
+        Ok(StagedCopy { data_dir, is_sealed })
     }
 
     /// Marks a staged copy as complete, which allows its promotion. The data must already be synced.
@@ -152,7 +172,8 @@ impl VolumeStore {
         name: &str,
         labels: BTreeMap<String, String>,
     ) -> Result<(), EngineError> {
-        let (dir, operation_id) = (self.copy_dir(id, STAGED)?, operation_id.to_owned());
+        let dir = self.copy_dir(id, STAGED)?;
+        let operation_id = operation_id.to_owned();
         let volume = Volume { labels, copy: Some(id.clone()), ..record::new(&dir, name) };
         self.modify(move |store| {
             record::write(&dir, &volume)
@@ -176,24 +197,31 @@ impl VolumeStore {
     /// Makes a sealed copy the volume `name`. Another volume of that name is renamed and keeps its data. The caller must
     /// hold the volume's lock.
     pub(crate) fn promote(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
-        let (staged, dir) = (self.copy_dir(id, STAGED)?, self.root.join(name));
+        let staged = self.copy_dir(id, STAGED)?;
+        let dir = self.root.join(name);
         let context = || EngineError::io(format!("activate copy of volume {name}"));
+
         let stamp = read_active(&dir).map_err(context())?.map(|copy| copy.id);
         if stamp.as_ref() == Some(id) {
             return Ok(());
         }
+
+        // Only an unrelated volume is replaced, not another generation of this one.
         let is_sealed = staged.join(SEAL_FILE).try_exists().map_err(context())?;
         if !is_sealed || stamp.is_some_and(|stamp| stamp.volume_id == id.volume_id) {
             return Err(EngineError::WrongCopy(name.to_owned()));
         }
+
         record::repair(&staged, name).map_err(context())?;
         if dir.try_exists().map_err(context())? {
             let suffix = format!(".replaced-{}", now_nanos() / 1_000_000);
+            // The precision truncates the name so that the suffix fits.
             let new_name = format!("{name:.*}{suffix}", MAX_NAME_LEN - suffix.len());
             self.move_volume(name, &self.root.join(&new_name)).map_err(context())?;
             tracing::warn!(volume = name, new_name, "renamed unmanaged volume of the same name");
             self.emit(VolumeAction::Create, &new_name);
         }
+
         rename(&staged, &dir).map_err(context())?;
         self.emit(VolumeAction::Create, name);
         Ok(())
@@ -203,10 +231,12 @@ impl VolumeStore {
     pub(crate) fn retire(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         self.load_copy(name, id)?;
         let retired = self.copy_dir(id, RETIRED)?;
+
         // Managers that were recovered from a snapshot can allocate the generation of an earlier retired copy again.
-        let result = self.create_copies_dir().and_then(|()| self.discard(&retired));
-        let result = result.and_then(|()| self.move_volume(name, &retired));
-        result.map_err(EngineError::io(format!("retire outdated copy of volume {name}")))
+        self.create_copies_dir()
+            .and_then(|()| self.discard(&retired))
+            .and_then(|()| self.move_volume(name, &retired))
+            .map_err(EngineError::io(format!("retire outdated copy of volume {name}")))
     }
 
     fn move_volume(&self, name: &str, destination: &Path) -> io::Result<()> {
@@ -220,7 +250,9 @@ impl VolumeStore {
 
     /// Returns the volume `name`, or [`EngineError::WrongCopy`] unless it is the copy `id`.
     pub async fn get_copy(&self, name: &str, id: &CopyId) -> Result<Volume, EngineError> {
-        let (store, name, id) = (self.clone(), name.to_owned(), id.clone());
+        let store = self.clone();
+        let name = name.to_owned();
+        let id = id.clone();
         spawn_blocking(move || store.load_copy(&name, &id)).await?
     }
 
@@ -238,7 +270,12 @@ impl VolumeStore {
         change: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
         let store = self.clone();
-        spawn_blocking(move || change(&store).inspect(|_| store.changes.send_replace(()))).await?
+        spawn_blocking(move || {
+            let value = change(&store)?;
+            store.changes.send_replace(());
+            Ok(value)
+        })
+        .await?
     }
 
     fn copy_dir(&self, id: &CopyId, suffix: &str) -> Result<PathBuf, EngineError> {
@@ -260,7 +297,11 @@ fn read_active(dir: &Path) -> io::Result<Option<ActiveCopy>> {
         Err(error) if absent.contains(&error.kind()) => return Ok(None),
         other => other?,
     };
-    let Some(id) = volume.copy.clone().filter(|_| has_data(&volume)) else { return Ok(None) };
+
+    let Some(id) = volume.copy.clone() else { return Ok(None) };
+    if !has_data(&volume) {
+        return Ok(None);
+    }
     Ok(Some(ActiveCopy { id, fence: read_marker(&dir.join(FENCE_FILE))? }))
 }
 

@@ -18,6 +18,34 @@ use crate::mount_flags;
 /// Maximum number of stacked mounts to unmount. The engine creates only one.
 const MAX_STACKED_MOUNTS: usize = 16;
 
+/// The reason why driver options are invalid or their storage cannot be mounted. Devices and
+/// servers are [redacted](redact).
+#[derive(Debug, thiserror::Error)]
+pub enum StorageError {
+    #[error("invalid option: {0:?}: expected type, o or device")]
+    UnknownOption(String),
+    #[error("missing required option: {0:?}")]
+    MissingOption(&'static str),
+    #[error("device must be an absolute path on the node")]
+    RelativeHostPath,
+    #[error("mount option dev is only supported with bind or rbind")]
+    DevWithoutBind,
+    #[error("{0} does not exist on this node")]
+    MissingHostPath(PathBuf),
+    #[error("no server specified: add addr=<host> to option o")]
+    NoServer,
+    #[error("failed to resolve {server}: {source}")]
+    Resolve { server: String, source: io::Error },
+    #[error("{0} has no address")]
+    NoAddress(String),
+    #[error("failed to open {path}: {source}")]
+    OpenTarget { path: PathBuf, source: io::Error },
+    #[error("filesystem type {0} is not supported by this node's kernel")]
+    UnsupportedFilesystem(String),
+    #[error("failed to mount {device} as {fs_type}: {}", .source.desc())]
+    Mount { device: String, fs_type: String, source: Errno },
+}
+
 /// External storage of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExternalStorage {
@@ -29,34 +57,38 @@ pub enum ExternalStorage {
 
 impl ExternalStorage {
     /// Parses driver options. Returns `None` if they are empty, in which case the data is stored in the volume's directory.
-    pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, StorageError> {
         if options.is_empty() {
             return Ok(None);
         }
-        let get = |key: &str| options.get(key).filter(|value: &&String| !value.is_empty());
         if let Some(key) =
             options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str()))
         {
-            return Err(format!("invalid option: {key:?}: expected type, o or device"));
+            return Err(StorageError::UnknownOption(key.clone()));
         }
-        let require = |key: &str| get(key).ok_or(format!("missing required option: {key:?}"));
-        let (device, kind) = (require("device")?, require("type")?);
-        let mount_opts = get("o").map(String::as_str).unwrap_or_default();
+
+        let device = required_option(options, "device")?;
+        let kind = required_option(options, "type")?;
+        let mount_opts = options.get("o").map(String::as_str).unwrap_or_default();
         let mount_opts: Vec<&str> =
             mount_opts.split(',').map(str::trim).filter(|w| !w.is_empty()).collect();
+
         let recursive = mount_opts.contains(&"rbind");
         if recursive || mount_opts.contains(&"bind") {
             let path = PathBuf::from(device);
             if !path.is_absolute() {
-                return Err("device must be an absolute path on the node".to_owned());
+                return Err(StorageError::RelativeHostPath);
             }
-            let (read_only, flags) = (mount_opts.contains(&"ro"), bind_flags(&mount_opts));
+            let read_only = mount_opts.contains(&"ro");
+            let flags = bind_flags(&mount_opts);
             return Ok(Some(Self::HostPath { path, read_only, recursive, flags }));
         }
+
         // Device nodes on an external filesystem could grant access to the node's devices.
         if mount_opts.contains(&"dev") {
-            return Err("mount option dev is only supported with bind or rbind".to_owned());
+            return Err(StorageError::DevWithoutBind);
         }
+
         let mut flags = MsFlags::MS_NODEV;
         let mut data = Vec::new();
         for option in mount_opts {
@@ -68,26 +100,39 @@ impl ExternalStorage {
     }
 }
 
+fn required_option<'a>(
+    options: &'a BTreeMap<String, String>,
+    key: &'static str,
+) -> Result<&'a String, StorageError> {
+    options.get(key).filter(|value| !value.is_empty()).ok_or(StorageError::MissingOption(key))
+}
+
 /// Returns the `MOUNT_ATTR_*` flags of a bind volume, which only admins can create. The mount is `nodev` unless the
 /// options include `dev`.
 fn bind_flags(options: &[&str]) -> u64 {
-    options.iter().fold(libc::MOUNT_ATTR_NODEV, |flags, option| match *option {
-        "dev" => flags & !libc::MOUNT_ATTR_NODEV,
-        "nodev" => flags | libc::MOUNT_ATTR_NODEV,
-        "nosuid" => flags | libc::MOUNT_ATTR_NOSUID,
-        "noexec" => flags | libc::MOUNT_ATTR_NOEXEC,
-        _ => flags,
-    })
+    let mut flags = libc::MOUNT_ATTR_NODEV;
+    for option in options {
+        match *option {
+            "dev" => flags &= !libc::MOUNT_ATTR_NODEV,
+            "nodev" => flags |= libc::MOUNT_ATTR_NODEV,
+            "nosuid" => flags |= libc::MOUNT_ATTR_NOSUID,
+            "noexec" => flags |= libc::MOUNT_ATTR_NOEXEC,
+            _ => {}
+        }
+    }
+    flags
 }
 
 /// Mounts a filesystem on `target`, a path that containers cannot replace. For a network filesystem, blocks until the
 /// server responds.
-pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), String> {
+pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), StorageError> {
     let ExternalStorage::FileSystem { fs_type, device, flags, data } = device else {
         return Ok(());
     };
     let data = with_server_address(fs_type, device, data)?.join(",");
-    let dir = open_dir(target).map_err(|e| format!("failed to open {}: {e}", target.display()))?;
+
+    let dir = open_dir(target)
+        .map_err(|source| StorageError::OpenTarget { path: target.to_owned(), source })?;
     let fd_path = format!("/proc/self/fd/{}", dir.as_raw_fd());
     mount(
         Some(device.as_str()),
@@ -97,10 +142,12 @@ pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), String> {
         Some(data.as_str()),
     )
     .map_err(|errno| match errno {
-        Errno::ENODEV => {
-            format!("filesystem type {fs_type} is not supported by this node's kernel")
-        }
-        errno => format!("failed to mount {} as {fs_type}: {}", redact(device), errno.desc()),
+        Errno::ENODEV => StorageError::UnsupportedFilesystem(fs_type.clone()),
+        source => StorageError::Mount {
+            device: redact(device).to_owned(),
+            fs_type: fs_type.clone(),
+            source,
+        },
     })
 }
 
@@ -140,22 +187,27 @@ fn open_dir(path: &Path) -> io::Result<File> {
 }
 
 /// Adds the server's IP address to the options. The kernel requires it; mount(8) relies on helpers to resolve the name.
-fn with_server_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<String>, String> {
+fn with_server_address(
+    kind: &str,
+    device: &str,
+    data: &[String],
+) -> Result<Vec<String>, StorageError> {
     let mut data = data.to_vec();
     let host = match kind {
         "nfs" | "nfs4" => device.split(":/").next().unwrap_or_default(),
         "cifs" | "smb3" => device.trim_start_matches('/').split('/').next().unwrap_or_default(),
         _ => return Ok(data),
     };
+
+    // An explicit address takes precedence. It may be a name too, so it is replaced.
     let addr_index =
         data.iter().position(|option| option.starts_with("addr=") || option.starts_with("ip="));
     let name = match addr_index {
         Some(index) => data.remove(index).split_once('=').map(|(_, host)| host.to_owned()),
         None => Some(host.to_owned()),
     };
-    let name = name
-        .filter(|name| !name.is_empty())
-        .ok_or("no server specified: add addr=<host> to option o")?;
+    let name = name.filter(|name| !name.is_empty()).ok_or(StorageError::NoServer)?;
+
     // If the device contains credentials, the parsed host name may be a part of them, so omit it from errors.
     let display_name = if redact(device) == device { redact(&name) } else { "the server" };
     data.push(format!("addr={}", resolve_host(&name, display_name)?));
@@ -163,23 +215,24 @@ fn with_server_address(kind: &str, device: &str, data: &[String]) -> Result<Vec<
 }
 
 /// Resolves `host`. Errors refer to it as `display_name`.
-fn resolve_host(host: &str, display_name: &str) -> Result<IpAddr, String> {
+fn resolve_host(host: &str, display_name: &str) -> Result<IpAddr, StorageError> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return Ok(address);
     }
+
     let addrs = (host, 0)
         .to_socket_addrs()
-        .map_err(|e| format!("failed to resolve {display_name}: {e}"))?;
+        .map_err(|source| StorageError::Resolve { server: display_name.to_owned(), source })?;
     let mut addrs: Vec<IpAddr> = addrs.map(|address| address.ip()).collect();
     addrs.sort_by_key(IpAddr::is_ipv6);
-    addrs.first().copied().ok_or_else(|| format!("{display_name} has no address"))
+    addrs.first().copied().ok_or_else(|| StorageError::NoAddress(display_name.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(options: &[(&str, &str)]) -> Result<Option<ExternalStorage>, String> {
+    fn parse(options: &[(&str, &str)]) -> Result<Option<ExternalStorage>, StorageError> {
         ExternalStorage::parse(
             &options.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect(),
         )
@@ -187,7 +240,7 @@ mod tests {
 
     #[test]
     fn parses_bind_and_filesystem_options() {
-        assert_eq!(parse(&[]), Ok(None));
+        assert_eq!(parse(&[]).unwrap(), None);
         let bound = parse(&[("type", "none"), ("o", "rbind,ro"), ("device", "/srv/x")]);
         let expected = ExternalStorage::HostPath {
             path: "/srv/x".into(),
@@ -195,7 +248,7 @@ mod tests {
             recursive: true,
             flags: libc::MOUNT_ATTR_NODEV,
         };
-        assert_eq!(bound, Ok(Some(expected)));
+        assert_eq!(bound.unwrap(), Some(expected));
         let share = parse(&[
             ("type", "nfs"),
             ("o", "addr=10.0.0.9,ro,soft,noexec,exec"),
@@ -207,7 +260,7 @@ mod tests {
             flags: MsFlags::MS_NODEV | MsFlags::MS_RDONLY,
             data: vec!["addr=10.0.0.9".into(), "soft".into()],
         };
-        assert_eq!(share, Ok(Some(expected)));
+        assert_eq!(share.unwrap(), Some(expected));
     }
 
     #[test]
@@ -221,7 +274,7 @@ mod tests {
             ),
             (vec![("type", "nfs"), ("device", ":/x"), ("o", "rw,dev")], "option dev is only"),
         ] {
-            let error = parse(&options).unwrap_err();
+            let error = parse(&options).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
@@ -232,18 +285,14 @@ mod tests {
             let data: Vec<String> = data.iter().map(|option| (*option).to_owned()).collect();
             with_server_address(kind, device, &data).map(|data| data.join(","))
         };
-        assert_eq!(
-            options("nfs", ":/x", &["addr=10.0.0.9", "rw"]).as_deref(),
-            Ok("rw,addr=10.0.0.9")
-        );
-        assert_eq!(options("nfs4", "10.0.0.9:/x", &[]).as_deref(), Ok("addr=10.0.0.9"));
-        assert_eq!(
-            options("cifs", "//10.0.0.9/x", &["vers=3"]).as_deref(),
-            Ok("vers=3,addr=10.0.0.9")
-        );
-        let error = options("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err();
+        assert_eq!(options("nfs", ":/x", &["addr=10.0.0.9", "rw"]).unwrap(), "rw,addr=10.0.0.9");
+        assert_eq!(options("nfs4", "10.0.0.9:/x", &[]).unwrap(), "addr=10.0.0.9");
+        assert_eq!(options("cifs", "//10.0.0.9/x", &["vers=3"]).unwrap(), "vers=3,addr=10.0.0.9");
+        let error = options("cifs", "//u:hunter2\0/x@server/share", &[]).unwrap_err().to_string();
         assert!(error.starts_with("failed to resolve the server"), "{error}");
-        assert_eq!(options("tmpfs", "tmpfs", &["size=1m"]).as_deref(), Ok("size=1m"));
-        assert!(options("nfs", ":/x", &[]).unwrap_err().contains("no server specified"));
+        assert_eq!(options("tmpfs", "tmpfs", &["size=1m"]).unwrap(), "size=1m");
+        assert!(
+            options("nfs", ":/x", &[]).unwrap_err().to_string().contains("no server specified")
+        );
     }
 }

@@ -15,7 +15,8 @@ impl VolumeStore {
         name: &str,
         required: Option<CopyId>,
     ) -> Result<(), EngineError> {
-        let (store, name) = (self.clone(), name.to_owned());
+        let store = self.clone();
+        let name = name.to_owned();
         spawn_blocking(move || store.check_access_blocking(&name, required.as_ref())).await?
     }
 
@@ -27,12 +28,18 @@ impl VolumeStore {
         check_name(name)?;
         let lock = self.volume_lock(name);
         let _guard = lock.lock();
-        required.map(|id| self.load_copy(name, id)).transpose()?;
+
+        if let Some(id) = required {
+            self.load_copy(name, id)?;
+        }
         self.check_unfenced(name)
     }
 
     pub(super) fn check_unfenced(&self, name: &str) -> Result<(), EngineError> {
-        self.fence_holder(name)?.map_or(Ok(()), |_| Err(EngineError::VolumeFenced(name.to_owned())))
+        match self.fence_holder(name)? {
+            Some(_) => Err(EngineError::VolumeFenced(name.to_owned())),
+            None => Ok(()),
+        }
     }
 
     fn fence_holder(&self, name: &str) -> Result<Option<String>, EngineError> {
@@ -51,6 +58,7 @@ impl VolumeStore {
         if self.fence_holder(name)?.is_some_and(|holder| holder != operation_id) {
             return Err(EngineError::VolumeFenced(name.to_owned()));
         }
+
         write_marker(&self.root.join(name).join(FENCE_FILE), operation_id)
             .map_err(EngineError::io(format!("fence volume {name}")))
     }
@@ -58,7 +66,9 @@ impl VolumeStore {
     /// Lifts the fence if this operation holds it. The removal is not synced, because a fence that reappears is lifted again.
     pub async fn lift_fence(&self, name: &str, operation_id: &str) -> Result<(), EngineError> {
         check_name(name)?;
-        let (name, operation_id) = (name.to_owned(), operation_id.to_owned());
+        let name = name.to_owned();
+        let operation_id = operation_id.to_owned();
+
         self.modify(move |store| {
             let lock = store.volume_lock(&name);
             let _guard = lock.lock();
@@ -82,9 +92,12 @@ impl VolumeStore {
     ) -> Result<(), EngineError> {
         check_name(name)?;
         let name = name.to_owned();
+
         self.modify(move |store| {
-            let (lock, _guards) = (store.volume_lock(&name), guards);
+            let _guards = guards;
+            let lock = store.volume_lock(&name);
             let _guard = lock.lock();
+
             match store.containers_using(&name).into_iter().find(|id| !idle.contains(id)) {
                 Some(container) => Err(EngineError::VolumeInUse { volume: name, container }),
                 None => change(store, &name),

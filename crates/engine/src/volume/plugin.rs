@@ -102,10 +102,13 @@ impl VolumeStore {
         check_name(request.name)?;
         let Some(plugin) = self.select_plugin(request).await? else { return Ok(None) };
         let _guard = self.lock_plugin_volume(request.name, request.name).await?;
+
         let existing = self.find_record(request.name).await?;
         if let Some(existing) = &existing {
             check_compatible(existing, plugin.name(), request.options)?;
         }
+
+        // If the plugin has lost a recorded volume, it is created with the stored options.
         if plugin.get(request.name).await?.is_none() {
             let stored = existing.as_ref().map(|volume| &volume.options);
             let options = stored.filter(|options| !options.is_empty()).unwrap_or(request.options);
@@ -114,6 +117,7 @@ impl VolumeStore {
         if existing.is_some() {
             return Ok(existing);
         }
+
         let volume = Volume {
             labels: request.labels.clone(),
             options: request.options.clone(),
@@ -121,6 +125,7 @@ impl VolumeStore {
             created_at: swarm_shim::exit::now_nanos(),
             ..self.unrecorded_volume(request.name, &plugin)
         };
+
         let store = self.clone();
         spawn_blocking(move || store.add_record(volume).map(Some)).await?
     }
@@ -169,6 +174,7 @@ impl VolumeStore {
             // A local volume was created while the plugin was handling the request.
             existing => return Err(existing?.driver_conflict()),
         }
+
         self.write(&volume).map_err(EngineError::io(format!("create volume {}", volume.name)))?;
         self.emit_for_driver(VolumeAction::Create, &volume.name, &volume.driver);
         Ok(volume)
@@ -199,6 +205,7 @@ impl VolumeStore {
         if let Some(container) = self.containers_using(name).into_iter().next() {
             return Err(EngineError::VolumeInUse { volume: name.clone(), container });
         }
+
         let plugin = self.plugins().find(&volume.driver).await?;
         self.finish_unmounts(name).await?;
         match plugin.remove(name).await {
@@ -206,6 +213,7 @@ impl VolumeStore {
             Err(PluginError::Rejected { .. }) if plugin.get(name).await?.is_none() => {}
             result => result?,
         }
+
         self.remove_directory(name).await
     }
 
@@ -220,7 +228,8 @@ impl VolumeStore {
 
     /// Removes an anonymous plugin volume in the background. If that fails, the volume remains listed.
     pub(crate) fn spawn_plugin_removal(&self, name: &str) -> JoinHandle<()> {
-        let (store, name) = (self.clone(), name.to_owned());
+        let store = self.clone();
+        let name = name.to_owned();
         tokio::spawn(async move {
             match store.remove(&name).await {
                 Ok(()) | Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
@@ -240,6 +249,7 @@ impl VolumeStore {
             locks.retain(|_, lock| Arc::strong_count(lock) > 1);
             locks.entry(key.to_owned()).or_default().clone()
         };
+
         timeout(LOCK_TIMEOUT, lock.lock_owned()).await.map_err(|_| {
             let context = format!("wait for earlier requests to the plugin of volume {volume}");
             EngineError::io(context)(std::io::ErrorKind::TimedOut.into())

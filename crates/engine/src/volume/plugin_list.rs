@@ -45,9 +45,11 @@ impl VolumeStore {
         self.plugins().refresh().await;
         let plugins = self.plugins().volume_plugins();
         let responses = join_all(plugins.iter().map(|plugin| plugin.list())).await;
+
         let recorded = self.list().await?.into_iter();
         let mut volumes: BTreeMap<String, VolumeDetails> =
             recorded.map(|volume| (volume.name.clone(), volume.into())).collect();
+
         let mut warnings = Vec::new();
         for (plugin, response) in plugins.iter().zip(responses) {
             let (listed, is_global) = match response {
@@ -58,9 +60,11 @@ impl VolumeStore {
                     continue;
                 }
             };
+
             for remote in listed.iter().filter(|remote| check_name(&remote.name).is_ok()) {
-                let unrecorded = || self.unrecorded_volume(&remote.name, plugin).into();
-                let details = volumes.entry(remote.name.clone()).or_insert_with(unrecorded);
+                let details = volumes
+                    .entry(remote.name.clone())
+                    .or_insert_with(|| self.unrecorded_volume(&remote.name, plugin).into());
                 if details.volume.has_driver(plugin.name()) {
                     details.volume.mountpoint = plugin.display_path(remote.mountpoint.as_deref());
                     details.is_global = is_global;
@@ -84,6 +88,7 @@ impl VolumeStore {
                 (self.unrecorded_volume(name, &plugin), plugin)
             }
         };
+
         let remote = plugin.get(name).await?.ok_or_else(not_found)?;
         let mountpoint = match remote.mountpoint.filter(|path| !path.is_empty()) {
             Some(path) => Some(path),

@@ -52,7 +52,9 @@ impl Drop for PluginMounts {
     fn drop(&mut self) {
         // Without a runtime the daemon is exiting, and the next one releases the mounts.
         if tokio::runtime::Handle::try_current().is_ok() {
-            self.ids.drain(..).for_each(|id| drop(self.store.spawn_unmount(id)));
+            for id in self.ids.drain(..) {
+                self.store.spawn_unmount(id);
+            }
         }
     }
 }
@@ -90,11 +92,14 @@ impl VolumeStore {
     async fn mount(&self, id: &MountId, driver: &str) -> Result<(), EngineError> {
         let _guard = self.lock_plugin_volume(&id.volume, &id.lock_key()).await?;
         let plugin = self.plugins().wait_for(driver).await?;
+
         // Plugins count mounts, so the mount of a previous run is released first.
         self.unmount(id).await?;
+
         let target = self.mount_point(id);
         let created = tokio::fs::create_dir_all(&target).await;
         created.map_err(EngineError::io("create mount point"))?;
+
         let source = match plugin.mount(&id.volume, &id.container).await {
             // The plugin has not mounted the volume, so it must not receive `Unmount`.
             Err(error @ (PluginError::Rejected { .. } | PluginError::Connect { .. })) => {
@@ -103,6 +108,7 @@ impl VolumeStore {
             }
             result => result?,
         };
+
         let context = format!("open the mount point of volume plugin {driver}");
         let tree = clone_tree(&plugin, source).await.map_err(EngineError::io(context))?;
         let attached = spawn_blocking(move || tree.attach(File::open(target)?.as_fd())).await?;
@@ -123,7 +129,9 @@ impl VolumeStore {
     pub(crate) async fn release_stale_plugin_mounts(&self) -> Result<(), EngineError> {
         let mut ids = self.list_mounts().await?;
         ids.retain(|id| !self.is_active(id));
-        ids.into_iter().for_each(|id| drop(self.spawn_unmount(id)));
+        for id in ids {
+            self.spawn_unmount(id);
+        }
         Ok(())
     }
 
@@ -143,6 +151,7 @@ impl VolumeStore {
         for id in self.list_mounts().await?.iter().filter(|id| id.volume == volume) {
             self.unmount_inactive(id).await?;
         }
+
         // The directory does not exist if the volume was never mounted.
         let _ = tokio::fs::remove_dir(self.root.join(MOUNTS_DIR).join(volume)).await;
         Ok(())
@@ -180,6 +189,7 @@ impl VolumeStore {
         if !exists.await?.map_err(EngineError::io("remove bind mount"))? {
             return Ok(());
         }
+
         // The record is missing after a forced removal.
         if let Some(volume) = self.find_record(&id.volume).await?.filter(|v| v.is_plugin()) {
             let plugin = self.plugins().find(&volume.driver).await?;
@@ -191,21 +201,27 @@ impl VolumeStore {
                 result => result?,
             }
         }
+
         remove_mount_point(&target).await
     }
 
     async fn list_mounts(&self) -> Result<Vec<MountId>, EngineError> {
         let dir = self.root.join(MOUNTS_DIR);
-        let list = move || {
-            let mut ids = Vec::new();
-            for volume in entry_names(&dir)? {
-                let containers = entry_names(&dir.join(&volume))?;
-                ids.extend(containers.iter().map(|container| MountId::new(&volume, container)));
-            }
-            io::Result::Ok(ids)
-        };
-        spawn_blocking(list).await?.map_err(EngineError::io("list the mounts of plugin volumes"))
+        spawn_blocking(move || scan_mount_points(&dir))
+            .await?
+            .map_err(EngineError::io("list the mounts of plugin volumes"))
     }
+}
+
+/// Lists the mount points `VOLUME/CONTAINER` in `dir`.
+fn scan_mount_points(dir: &Path) -> io::Result<Vec<MountId>> {
+    let mut ids = Vec::new();
+    for volume in entry_names(dir)? {
+        for container in entry_names(&dir.join(&volume))? {
+            ids.push(MountId::new(&volume, &container));
+        }
+    }
+    Ok(ids)
 }
 
 async fn remove_mount_point(path: &Path) -> Result<(), EngineError> {
@@ -233,6 +249,7 @@ async fn clone_tree(plugin: &Plugin, source: HostPath) -> io::Result<DetachedMou
         })?;
         receiver.await.map_err(io::Error::other)?
     };
+
     timeout(OPEN_TIMEOUT, clone).await.unwrap_or_else(|_| {
         let message = format!("the filesystem did not respond within {OPEN_TIMEOUT:?}");
         Err(io::Error::new(ErrorKind::TimedOut, message))
@@ -245,6 +262,7 @@ fn clone_tree_blocking(source: &HostPath) -> io::Result<DetachedMount> {
     let root = rustix::fs::open(&source.root, flags, Mode::empty())?;
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let dir = openat2(root, Path::new(".").join(&source.relative), flags, Mode::empty(), resolve)?;
+
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH

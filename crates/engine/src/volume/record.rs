@@ -18,6 +18,7 @@ pub fn read(dir: &Path) -> io::Result<Volume> {
     let json = fs::read(dir.join(RECORD_FILE))?;
     let volume = serde_json::from_slice(&json);
     let volume: Volume = volume.map_err(|e| io::Error::new(ErrorKind::InvalidData, e))?;
+
     // The directory determines the name, so that a volume can be renamed atomically.
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Volume { name, mountpoint: dir.join(VOLUME_DATA_DIR), ..volume })
@@ -57,6 +58,7 @@ pub fn repair(dir: &Path, name: &str) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         other => return other.map(drop),
     }
+
     let data_dir = dir.join(VOLUME_DATA_DIR);
     let stamp = fs::read(dir.join(STAMP_FILE)).ok();
     let copy: Option<CopyId> = stamp.and_then(|json| serde_json::from_slice(&json).ok());
@@ -64,6 +66,7 @@ pub fn repair(dir: &Path, name: &str) -> io::Result<()> {
     if copy.is_none() && !has_local_data(&data_dir)? {
         return Ok(());
     }
+
     tracing::warn!(volume = name, "volume labels and options were lost; data is preserved");
     write(dir, &Volume { copy, ..new(dir, name) })
 }

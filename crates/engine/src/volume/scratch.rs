@@ -32,6 +32,7 @@ impl Drop for ScratchDir {
                 tracing::warn!(%error, "failed to remove {}", dir.display());
             }
         });
+
         if let Err(error) = spawned {
             tracing::warn!(%error, "failed to start removal of temporary volume data");
         }
@@ -42,22 +43,22 @@ impl VolumeStore {
     /// Creates an empty temporary directory.
     pub async fn scratch_dir(&self) -> Result<ScratchDir, EngineError> {
         let store = self.clone();
-        let create = move || {
+        let created = spawn_blocking(move || {
             let scratch = store.create_trash()?;
             std::fs::create_dir(scratch.path()).map(|()| scratch)
-        };
-        spawn_blocking(create).await?.map_err(EngineError::io("create temporary directory"))
+        });
+        created.await?.map_err(EngineError::io("create temporary directory"))
     }
 
     /// Returns whether the filesystem of the volumes can clone files.
     pub async fn supports_reflinks(&self) -> bool {
         let root = self.root.clone();
-        let probe = move || -> io::Result<()> {
+        let probe = spawn_blocking(move || -> io::Result<()> {
             let mut source = tempfile::tempfile_in(&root)?;
             source.write_all(b"probe")?;
             Ok(rustix::fs::ioctl_ficlone(tempfile::tempfile_in(&root)?, &source)?)
-        };
-        matches!(spawn_blocking(probe).await, Ok(Ok(())))
+        });
+        matches!(probe.await, Ok(Ok(())))
     }
 
     /// Removes `dir` atomically, if it exists. The disk space is freed in the background.

@@ -50,29 +50,37 @@ impl Containers {
                 ContainersError::AttachRejected { network: requested, reason }
             }
         })?;
+
         // Store the name, because the network may be recreated with a different ID.
         endpoint.network.clone_from(&network.name);
-        (endpoint.cluster, endpoint.address) = (Some(network), Some(address));
+        endpoint.cluster = Some(network);
+        endpoint.address = Some(address);
         Ok(())
     }
 
     /// Reports the attachments of running containers to the cluster.
     pub(crate) fn resume_attachments(&self) {
         let mut attachments = Vec::new();
-        for container in
-            self.list_standalone().iter().filter(|container| container.phase == Phase::Running)
-        {
-            let settings = ContainerSettings::from_container(container);
-            if settings.network == NetworkMode::Private {
-                let attached =
-                    settings.endpoints.iter().filter(|endpoint| endpoint.address.is_some());
-                let attached = attached.filter_map(|endpoint| {
-                    let network = endpoint.cluster.as_ref()?.id.clone();
-                    Some(ClusterAttachment { network, ..to_attachment(container, endpoint) })
-                });
-                attachments.extend(attached);
+        for container in self.list_standalone() {
+            if container.phase != Phase::Running {
+                continue;
+            }
+            let settings = ContainerSettings::from_container(&container);
+            if settings.network != NetworkMode::Private {
+                continue;
+            }
+
+            for endpoint in &settings.endpoints {
+                if let Some(network) = &endpoint.cluster
+                    && endpoint.address.is_some()
+                {
+                    let network = network.id.clone();
+                    attachments
+                        .push(ClusterAttachment { network, ..to_attachment(&container, endpoint) });
+                }
             }
         }
+
         self.inner.cluster.resume_attachments(attachments);
     }
 
@@ -83,13 +91,16 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(container)?;
         let mut settings = ContainerSettings::from_container(&container);
-        let is_attached = |endpoint: &&mut Endpoint| {
-            endpoint.address.is_some() && endpoint.cluster.as_ref().is_some_and(|n| n.id == network)
-        };
-        if let Some(endpoint) = settings.endpoints.iter_mut().find(is_attached) {
+
+        let attached = settings.endpoints.iter_mut().find(|endpoint| {
+            endpoint.address.is_some()
+                && endpoint.cluster.as_ref().is_some_and(|cluster| cluster.id == network)
+        });
+        if let Some(endpoint) = attached {
             endpoint.address = None;
             self.apply_endpoints(&container, settings).await?;
         }
+
         self.inner.cluster.detach(&container.id, Some(network));
         Ok(())
     }
@@ -108,6 +119,7 @@ fn to_attachment(container: &ContainerState, endpoint: &Endpoint) -> ClusterAtta
             && *name != container.name
             && !endpoint.aliases.contains(name)
     });
+
     ClusterAttachment {
         container_id: container.id.clone(),
         container_name: container.name.clone(),
@@ -126,7 +138,9 @@ fn validate_endpoint(endpoint: &Endpoint, has_links: bool) -> Result<()> {
     } else {
         return Ok(());
     };
-    let (network, reason) =
-        (endpoint.network.clone(), format!("cluster networks do not support {unsupported}"));
-    Err(ContainersError::AttachRejected { network, reason })
+
+    Err(ContainersError::AttachRejected {
+        network: endpoint.network.clone(),
+        reason: format!("cluster networks do not support {unsupported}"),
+    })
 }

@@ -41,9 +41,11 @@ impl Containers {
         let graph = self.dependency_graph(containers);
         // Register all starts first, because a container waits only for dependencies with a pending start.
         let tokens: Vec<_> = containers.iter().map(|c| self.new_restart_token(&c.id)).collect();
+
         for (container, token) in containers.iter().zip(tokens) {
             let mut after = self.dependencies(container);
             after.retain(|dependency| graph.contains(&container.id, &dependency.id));
+
             // An exit while the daemon was down uses a restart attempt, unless a reboot caused it.
             let counts_as_restart = ContainerSettings::from_container(container).started
                 && matches!(&container.phase, Phase::Exited(exit) if !exit.node_restarted);
@@ -70,22 +72,28 @@ impl Containers {
     }
 
     fn spawn_start(&self, id: String, start: AutoStart, token: CancellationToken) {
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move {
-            let wait = async {
-                sleep(start.delay).await;
-                let _ =
-                    timeout(DEPENDENCY_TIMEOUT, containers.wait_until_ready(&start.after)).await;
-            };
-            token.run_until_cancelled(wait).await;
-            let mut counts_as_restart = start.counts_as_restart;
-            while let Some(delay) = containers.try_start(&id, counts_as_restart, &token).await {
-                counts_as_restart = false;
-                let retry = timeout(delay, containers.wait_for_dependency_start(&id));
-                token.run_until_cancelled(retry).await;
-            }
+        let containers = self.clone();
+        self.spawn_background(
+            async move { containers.start_with_retries(&id, start, &token).await },
+        );
+    }
+
+    /// Canceling `token` ends the waits; [`Self::try_start`] then ends the loop. An attempt that
+    /// has begun is completed.
+    async fn start_with_retries(&self, id: &str, start: AutoStart, token: &CancellationToken) {
+        let wait = async {
+            sleep(start.delay).await;
+            let _ = timeout(DEPENDENCY_TIMEOUT, self.wait_until_ready(&start.after)).await;
         };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
+        token.run_until_cancelled(wait).await;
+
+        let mut counts_as_restart = start.counts_as_restart;
+        while let Some(delay) = self.try_start(id, counts_as_restart, token).await {
+            counts_as_restart = false;
+            // The start of a dependency may remove the cause of the failure, so it ends the delay.
+            let retry = timeout(delay, self.wait_for_dependency_start(id));
+            token.run_until_cancelled(retry).await;
+        }
     }
 
     /// Makes one attempt to start the container. Returns the delay before the next attempt, if there is one.
@@ -98,24 +106,34 @@ impl Containers {
         if token.is_cancelled() {
             return None;
         }
+
         let entry = self.entry(id);
         let _guard = entry.op_lock.lock().await;
-        let container = self.get_standalone(id).ok().filter(|_| !token.is_cancelled())?;
+        if token.is_cancelled() {
+            return None;
+        }
+        let container = self.get_standalone(id).ok()?;
+
         // The policy may have been updated since the start was scheduled.
         if ContainerSettings::from_container(&container).restart == RestartPolicy::Never {
             token.cancel();
             return None;
         }
-        let update = |settings: &mut ContainerSettings| {
-            settings.restart_count += u32::from(counts_as_restart);
-            settings.was_stopped = false;
-        };
-        let error = self.start_container(id, update).await.err()?;
+
+        let result = self
+            .start_container(id, |settings| {
+                settings.restart_count += u32::from(counts_as_restart);
+                settings.was_stopped = false;
+            })
+            .await;
+        let Err(error) = result else { return None };
+
         let failures = {
             let mut state = entry.state.lock();
             state.failed_starts = state.failed_starts.saturating_add(1);
             state.failed_starts
         };
+
         let retry_in = retry_delay(&error, failures);
         tracing::warn!(container = %container.name, %error, ?retry_in, "failed to start container");
         if retry_in.is_none() {
@@ -148,6 +166,7 @@ impl Containers {
         let mut events = self.inner.engine.subscribe_events();
         let dependencies =
             self.get_standalone(id).map(|c| self.dependencies(&c)).unwrap_or_default();
+
         loop {
             match events.recv().await {
                 Ok(event)

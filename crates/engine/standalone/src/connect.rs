@@ -4,6 +4,7 @@
 use swarm_engine::{ContainerState, Phase};
 use swarm_sandbox::SandboxError;
 
+use crate::cluster::ClusterNetwork;
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode, PortRange};
@@ -21,14 +22,18 @@ impl Containers {
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
         let mut settings = ContainerSettings::from_container(&container);
+
         check_mode(&settings, &network)?;
+
         if network == NONE_NETWORK {
             settings.network = NetworkMode::None;
             return self.apply_endpoints(&container, settings).await;
         }
+
         let mut endpoint = Endpoint { network: network.clone(), ..endpoint };
         let index = settings.endpoints.iter().position(|other| other.matches_network(&network));
-        if let Some(existing) = index.map(|index| settings.endpoints.remove(index)) {
+        if let Some(index) = index {
+            let existing = settings.endpoints.remove(index);
             if container.phase == Phase::Running && existing.address.is_some() {
                 return Err(self.already_connected_error(&container.name, &existing));
             }
@@ -37,33 +42,49 @@ impl Containers {
                 endpoint = existing;
             }
         }
-        let (links, endpoints) = (settings.links.clone(), vec![endpoint]);
-        let mut added_settings =
-            ContainerSettings { links, endpoints, ..ContainerSettings::default() };
-        self.validate_endpoints(&added_settings)?;
+
+        // Only the new endpoint is validated and attached.
+        let mut added = ContainerSettings {
+            links: settings.links.clone(),
+            endpoints: vec![endpoint],
+            ..ContainerSettings::default()
+        };
+        self.validate_endpoints(&added)?;
         if container.phase == Phase::Running {
-            self.attach_cluster_networks(&container, &mut added_settings).await?;
+            self.attach_cluster_networks(&container, &mut added).await?;
         }
-        let cluster_network =
-            added_settings.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
+        let cluster_network = added.endpoints.iter().find_map(|endpoint| endpoint.cluster.clone());
+
         // A stopped container keeps the order of its interfaces.
-        let index =
-            index.filter(|_| container.phase != Phase::Running).unwrap_or(settings.endpoints.len());
-        settings.endpoints.splice(index..index, added_settings.endpoints);
+        let position = match index {
+            Some(index) if container.phase != Phase::Running => index,
+            _ => settings.endpoints.len(),
+        };
+        settings.endpoints.splice(position..position, added.endpoints);
+
         let result = self.apply_endpoints(&container, settings).await;
         if result.is_err() {
-            // Undo a partial change, so that the container keeps its ports and the address can be reused.
-            let previous = ContainerSettings::from_container(&container);
-            if let Err(error) = self.restore_sandbox(&container, &previous).await {
-                let name = &container.name;
-                tracing::warn!(container = %name, %error, "failed to undo network connect");
-            }
-            self.sandboxes().release_address(&network, &Self::sandbox_id(&container.id));
-            if let Some(network) = cluster_network {
-                self.inner.cluster.detach(&container.id, Some(&network.id));
-            }
+            self.undo_connect(&container, &network, cluster_network).await;
         }
         result
+    }
+
+    /// Undoes a partial change, so that the container keeps its ports and the address is reusable.
+    async fn undo_connect(
+        &self,
+        container: &ContainerState,
+        network: &str,
+        cluster_network: Option<ClusterNetwork>,
+    ) {
+        let previous = ContainerSettings::from_container(container);
+        if let Err(error) = self.restore_sandbox(container, &previous).await {
+            tracing::warn!(container = %container.name, %error, "failed to undo network connect");
+        }
+
+        self.sandboxes().release_address(network, &Self::sandbox_id(&container.id));
+        if let Some(network) = cluster_network {
+            self.inner.cluster.detach(&container.id, Some(&network.id));
+        }
     }
 
     fn already_connected_error(&self, name: &str, endpoint: &Endpoint) -> ContainersError {
@@ -79,20 +100,28 @@ impl Containers {
 
     /// Returns the ID of a local network. Other references are returned unchanged because they may name a cluster network.
     fn resolve_network_id(&self, reference: &str) -> String {
-        self.network(reference).map_or_else(|_| reference.to_owned(), |network| network.id)
+        match self.network(reference) {
+            Ok(network) => network.id,
+            Err(_) => reference.to_owned(),
+        }
     }
 
     fn network_name(&self, network: &str) -> String {
-        self.network(network).map_or_else(|_| network.to_owned(), |network| network.name)
+        match self.network(network) {
+            Ok(network) => network.name,
+            Err(_) => network.to_owned(),
+        }
     }
 
     /// Disconnects a container from a network.
     pub async fn disconnect(&self, reference: &str, network: &str) -> Result<()> {
-        let (id, network) = (self.get_standalone(reference)?.id, self.resolve_network_id(network));
+        let id = self.get_standalone(reference)?.id;
+        let network = self.resolve_network_id(network);
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
         let container = self.get_standalone(&id)?;
         let mut settings = ContainerSettings::from_container(&container);
+
         match (&settings.network, network.as_str()) {
             (NetworkMode::None, NONE_NETWORK) => {
                 settings.network = NetworkMode::Private;
@@ -105,19 +134,23 @@ impl Containers {
             }
             _ => {}
         }
+
         let Some(index) =
             settings.endpoints.iter().position(|endpoint| endpoint.matches_network(&network))
         else {
-            let (id, network) = (&container.id, self.network_name(&network));
-            let message = format!("container {id} is not connected to network {network}");
+            let network = self.network_name(&network);
+            let message =
+                format!("container {} is not connected to network {network}", container.id);
             return Err(ContainersError::InvalidState(message));
         };
+
         let removed = settings.endpoints.remove(index);
         self.apply_endpoints(&container, settings).await?;
         if let Some(network) = removed.cluster {
             self.inner.cluster.detach(&container.id, Some(&network.id));
             return Ok(());
         }
+
         self.sandboxes().release_address(&network, &Self::sandbox_id(&container.id));
         let removed = ContainerSettings {
             endpoints: vec![Endpoint { network, ..Endpoint::default() }],
@@ -132,33 +165,39 @@ impl Containers {
         container: &ContainerState,
         mut settings: ContainerSettings,
     ) -> Result<()> {
-        let (id, engine) = (&container.id, &self.inner.engine);
+        let id = &container.id;
+        let engine = &self.inner.engine;
         if container.phase != Phase::Running {
             return Ok(engine.set_metadata(id, settings.to_value()).await?);
         }
-        let (sandbox, previous) =
-            (Self::sandbox_id(id), ContainerSettings::from_container(container));
+
+        let sandbox = Self::sandbox_id(id);
+        let previous = ContainerSettings::from_container(container);
+
         self.assign_addresses(id, &mut settings).await?;
-        let gateway = |settings: &ContainerSettings| {
-            self.gateway_endpoint(settings).map(|e| e.network.clone())
-        };
+
         // Published ports follow the default route, which carries their replies.
-        let moves_ports = gateway(&previous) != gateway(&settings);
+        let old_gateway = self.gateway_endpoint(&previous).map(|endpoint| &endpoint.network);
+        let new_gateway = self.gateway_endpoint(&settings).map(|endpoint| &endpoint.network);
+        let moves_ports = old_gateway != new_gateway;
         if moves_ports {
             self.sandboxes().net().await?.unpublish_ports(&sandbox).await?;
         }
         self.sandboxes().ensure(&sandbox, self.sandbox_config(&settings, Vec::new())).await?;
         if moves_ports {
             let mut ports = self.ports_to_publish(container, &settings).await;
+            // Keep the host ports that were already assigned.
             if !ports.is_empty() && !settings.bound_ports.is_empty() {
                 ports = bound_ranges(&settings);
             }
             settings.bound_ports =
                 self.sandboxes().publish_ports(&sandbox, &ports).await?.host_ports;
         }
+
         engine.set_metadata(id, settings.to_value()).await?;
         self.update_dns_records(&settings).await?;
         self.serve_dns(id, &settings).await?;
+
         match self.resolv_conf(&settings) {
             Some(text) if self.resolv_conf(&previous).as_ref() != Some(&text) => {
                 Ok(engine.set_resolv_conf(id, text).await?)

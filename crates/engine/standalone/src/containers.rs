@@ -12,6 +12,7 @@ use swarm_engine::{
 use swarm_overlay_net::NODE_LOCAL_PREFIX;
 use swarm_sandbox::network::{Network, NetworkOptions};
 use swarm_sandbox::{SandboxError, Sandboxes};
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -122,15 +123,18 @@ impl Containers {
             let network = self.default_network().await?.id;
             settings.endpoints.push(Endpoint { network, ..Endpoint::default() });
         }
+
         self.validate_endpoints(&settings)?;
         self.resolve_links(&mut settings)?;
         self.resolve_shared_network(&spec, &mut settings).await?;
+
         // Most containers are started right after their creation, which mostly waits for the disk.
         if matches!(settings.network, NetworkMode::Private | NetworkMode::None)
             && !settings.is_confined
         {
             self.sandboxes().prepare();
         }
+
         let spec = ContainerSpec { owner: Owner::User, metadata: settings.to_value(), ..spec };
         match rootfs {
             Some(rootfs) => Ok(self.inner.engine.create_with_rootfs(spec, rootfs).await?),
@@ -142,7 +146,9 @@ impl Containers {
         if !spec.name.is_empty() {
             return Ok(self.inner.engine.create(spec).await?);
         }
-        let (seed, mut attempt) = (rand::random(), 1);
+
+        let seed = rand::random();
+        let mut attempt = 1;
         loop {
             let name = swarm_api::name::generate(seed, attempt);
             // Skip names in use, even if their container is about to be removed.
@@ -186,16 +192,17 @@ impl Containers {
         if container.phase == Phase::Running || container.owner() == Owner::Task {
             return false;
         }
+
         let settings = ContainerSettings::from_container(container);
         let Phase::Exited(status) = &container.phase else {
             // The container has been set up again. A manual start resets the count.
             return settings.started && settings.restart_count > 0;
         };
-        let is_restart_pending =
-            self.entry(&container.id).state.lock().restart_token.as_ref().is_none_or(|token| {
-                // A canceled token means that the container was stopped after it exited.
-                !token.is_cancelled()
-            });
+
+        // Without a token, the exit has not been handled yet. A canceled token means that the
+        // container was stopped after it exited.
+        let token = self.entry(&container.id).state.lock().restart_token.clone();
+        let is_restart_pending = token.is_none_or(|token| !token.is_cancelled());
         is_restart_pending
             && !settings.was_stopped
             && !self.inner.cancel.is_cancelled()
@@ -213,14 +220,15 @@ impl Containers {
         let container = self.get_standalone(reference)?;
         let entry = self.entry(&container.id);
         let _guard = entry.op_lock.lock().await;
+
         if let Some(resources) = resources {
             self.inner.engine.update_resources(&container.id, resources).await?;
         } else {
             self.inner.engine.publish_event(&container.id, ContainerAction::Update)?;
         }
+
         if let Some(restart) = restart {
-            let change = |settings: &mut ContainerSettings| settings.restart = restart;
-            self.update_settings(&container.id, change).await?;
+            self.update_settings(&container.id, |settings| settings.restart = restart).await?;
         }
         Ok(())
     }
@@ -287,19 +295,29 @@ impl Containers {
 
     /// Returns the containers that are currently attached to a network, with their endpoints.
     pub fn attached_containers(&self, network: &str) -> Vec<(ContainerState, Endpoint)> {
-        let member = |container: ContainerState| {
-            let endpoints = NetworkMembership::from_container(&container).endpoints;
-            let is_attached = |endpoint: &Endpoint| {
-                endpoint.matches_network(network) && endpoint.address.is_some()
-            };
-            endpoints.into_iter().find(is_attached).map(|endpoint| (container, endpoint))
-        };
-        self.list_standalone().into_iter().filter_map(member).collect()
+        let mut attached = Vec::new();
+        for container in self.list_standalone() {
+            let mut endpoints = NetworkMembership::from_container(&container).endpoints.into_iter();
+            if let Some(endpoint) = endpoints
+                .find(|endpoint| endpoint.matches_network(network) && endpoint.address.is_some())
+            {
+                attached.push((container, endpoint));
+            }
+        }
+        attached
     }
 
     /// Returns the data plane's sandbox ID for a container's network namespace.
     pub(crate) fn sandbox_id(id: &str) -> String {
         format!("{NODE_LOCAL_PREFIX}{id}")
+    }
+
+    /// Runs `task` until it completes or [`ContainersConfig::cancel`] is canceled.
+    pub(crate) fn spawn_background(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<Option<()>> {
+        self.inner.background_tasks.spawn(self.inner.cancel.clone().run_until_cancelled_owned(task))
     }
 
     /// Waits for background tasks to exit after cancellation.
@@ -310,9 +328,12 @@ impl Containers {
 
     /// Returns the local networks referenced by `settings`, keyed by ID.
     pub(crate) fn local_networks(&self, settings: &ContainerSettings) -> BTreeMap<String, Network> {
-        let local_endpoints =
-            settings.endpoints.iter().filter(|endpoint| endpoint.cluster.is_none());
-        let ids = local_endpoints.map(|endpoint| endpoint.network.clone());
-        ids.filter_map(|id| self.network(&id).ok().map(|network| (id, network))).collect()
+        let mut networks = BTreeMap::new();
+        for endpoint in &settings.endpoints {
+            if let Some(network) = self.endpoint_network(endpoint) {
+                networks.insert(endpoint.network.clone(), network);
+            }
+        }
+        networks
     }
 }

@@ -45,13 +45,19 @@ impl Containers {
 
     /// Returns the graph of the dependencies among `containers`.
     pub(crate) fn dependency_graph(&self, containers: &[ContainerState]) -> DependencyGraph {
-        let (mut edges, mut compose_edges) = (Vec::new(), Vec::new());
+        let mut edges = Vec::new();
+        let mut compose_edges = Vec::new();
         for container in containers {
-            let edge = |dependency: Dependency| (container.id.clone(), dependency.id);
-            edges.extend(self.referenced_containers(container).into_iter().map(edge));
-            compose_edges.extend(self.compose_dependencies(container).into_iter().map(edge));
+            for dependency in self.referenced_containers(container) {
+                edges.push((container.id.clone(), dependency.id));
+            }
+            for dependency in self.compose_dependencies(container) {
+                compose_edges.push((container.id.clone(), dependency.id));
+            }
         }
-        // A cycle is broken at a later edge, and only a reference can prevent a start.
+
+        // The graph breaks a cycle by ignoring its last edge. That should be a Compose edge,
+        // because only a reference can prevent a start.
         edges.extend(compose_edges);
         DependencyGraph::new(containers.iter().map(|c| c.id.clone()).collect(), edges)
     }
@@ -60,6 +66,7 @@ impl Containers {
     fn referenced_containers(&self, container: &ContainerState) -> Vec<Dependency> {
         let settings = ContainerSettings::from_container(container);
         let request = Request::deserialize(&settings.request).unwrap_or_default();
+
         let mut references: Vec<&str> = settings.pid.as_deref().into_iter().collect();
         if let NetworkMode::Container(other) = &settings.network {
             references.push(other);
@@ -67,10 +74,12 @@ impl Containers {
         if let SharedMemory::Container(other) = &container.spec().shm {
             references.push(other);
         }
+
         let links = settings.links.iter().chain(settings.endpoints.iter().flat_map(|e| &e.links));
         references.extend(links.map(|(target, _)| target.as_str()));
         let volumes_from = request.host_config.volumes_from.iter().flatten();
         references.extend(volumes_from.filter_map(|entry| entry.split(':').next()));
+
         let existing = references.into_iter().filter_map(|name| self.get_standalone(name).ok());
         existing.map(|other| Dependency { id: other.id, must_be_healthy: false }).collect()
     }
@@ -80,13 +89,18 @@ impl Containers {
         let Some(entries) = labels.get(DEPENDS_ON_LABEL).filter(|text| !text.is_empty()) else {
             return Vec::new();
         };
-        let to_dependency = |other: ContainerState| {
-            let is_same_project = other.labels().get(PROJECT_LABEL) == labels.get(PROJECT_LABEL);
-            let service = other.labels().get(SERVICE_LABEL).filter(|_| is_same_project)?;
-            let must_be_healthy = find_condition(entries, service)? == HEALTHY_CONDITION;
-            Some(Dependency { id: other.id, must_be_healthy })
-        };
-        self.list_standalone().into_iter().filter_map(to_dependency).collect()
+
+        let mut dependencies = Vec::new();
+        for other in self.list_standalone() {
+            if other.labels().get(PROJECT_LABEL) == labels.get(PROJECT_LABEL)
+                && let Some(service) = other.labels().get(SERVICE_LABEL)
+                && let Some(condition) = find_condition(entries, service)
+            {
+                let must_be_healthy = condition == HEALTHY_CONDITION;
+                dependencies.push(Dependency { id: other.id, must_be_healthy });
+            }
+        }
+        dependencies
     }
 }
 

@@ -24,13 +24,16 @@ impl Containers {
         let not_running = || {
             ContainersError::InvalidState(format!("container {} is not running", container.name))
         };
-        let pid =
-            container.pid.filter(|_| container.phase == Phase::Running).ok_or_else(not_running)?;
+        let (Phase::Running, Some(pid)) = (&container.phase, container.pid) else {
+            return Err(not_running());
+        };
         let namespace = NetNs::open(Path::new(&format!("/proc/{pid}/ns/net")))?;
+
         // The PID may have been reused before the namespace was opened.
         if engine.inspect(&container.id)?.pid != Some(pid) {
             return Err(not_running());
         }
+
         let mut first_error = None;
         for address in [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()] {
             match connect(&namespace, SocketAddr::new(address, port)).await? {

@@ -1,8 +1,6 @@
 //! DNS records for standalone containers. On every network except the default network, containers are resolvable by
 //! name, short ID, hostname and network alias.
 
-use std::net::Ipv4Addr;
-
 use swarm_dns::{Zone, ZoneChange};
 use swarm_engine::ContainerState;
 use swarm_overlay_net::NODE_LOCAL_PREFIX;
@@ -23,8 +21,8 @@ impl Containers {
         for network in self.local_networks(settings).values() {
             let members =
                 if network.is_default() { Vec::new() } else { self.allocated_endpoints(network) };
-            let (id, zone) = (network.data_plane_id(), build_zone(network, &members));
-            let result = self.sandboxes().dns().set_zone(&id, zone).await;
+            let zone = build_zone(network, &members);
+            let result = self.sandboxes().dns().set_zone(&network.data_plane_id(), zone).await;
             result.map_err(SandboxError::Dns)?;
         }
         Ok(())
@@ -32,16 +30,16 @@ impl Containers {
 
     /// Returns the standalone containers that have an address in `network`, with their endpoints.
     pub(crate) fn allocated_endpoints(&self, network: &Network) -> Vec<(ContainerState, Endpoint)> {
-        let member = |(sandbox_id, address): (String, Ipv4Addr)| {
-            let container =
-                self.get_standalone(sandbox_id.strip_prefix(NODE_LOCAL_PREFIX)?).ok()?;
+        let mut members = Vec::new();
+        for (sandbox_id, address) in self.sandboxes().addresses(&network.id) {
+            let Some(id) = sandbox_id.strip_prefix(NODE_LOCAL_PREFIX) else { continue };
+            let Ok(container) = self.get_standalone(id) else { continue };
+
             let mut endpoints = NetworkMembership::from_container(&container).endpoints.into_iter();
-            // The endpoint may reference the network by name.
-            let existing = endpoints.find(|e| e.network == network.id || e.network == network.name);
-            let endpoint = Endpoint { address: Some(address), ..existing.unwrap_or_default() };
-            Some((container, endpoint))
-        };
-        self.sandboxes().addresses(&network.id).into_iter().filter_map(member).collect()
+            let stored = endpoints.find(|endpoint| endpoint.refers_to(network)).unwrap_or_default();
+            members.push((container, Endpoint { address: Some(address), ..stored }));
+        }
+        members
     }
 
     /// Serves DNS on 127.0.0.11 in the container's network namespace.
@@ -69,12 +67,18 @@ fn build_zone(network: &Network, members: &[(ContainerState, Endpoint)]) -> Zone
     if network.lan.is_none() {
         zone.insert_subnet(network.subnet.into());
     }
+
     for (container, endpoint) in members {
         let addresses = endpoint.addresses(network);
         for name in endpoint.dns_names(container) {
-            addresses.iter().for_each(|address| zone.insert(&name, *address));
+            for address in &addresses {
+                zone.insert(&name, *address);
+            }
         }
-        addresses.iter().for_each(|address| zone.insert_reverse(*address, &container.name));
+        for address in &addresses {
+            zone.insert_reverse(*address, &container.name);
+        }
+
         let links = link_records(network, container, endpoint, members);
         zone.apply(ZoneChange {
             stacks: vec![(container.id.clone(), links)],

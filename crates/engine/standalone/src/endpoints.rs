@@ -22,10 +22,14 @@ impl Containers {
         id: &str,
         settings: &mut ContainerSettings,
     ) -> Result<()> {
-        let (networks, sandbox_id) = (self.local_networks(settings), Self::sandbox_id(id));
+        let networks = self.local_networks(settings);
+        let sandbox_id = Self::sandbox_id(id);
+
         for endpoint in &mut settings.endpoints {
             let Some(network) = networks.get(&endpoint.network) else { continue };
+
             self.validate_static_ipv6(id, network, endpoint)?;
+
             let (request, avoid) = match endpoint.address.or(endpoint.static_ipv4) {
                 Some(address) => (AddressRequest::Static(address), Vec::new()),
                 None if settings.is_confined => (AddressRequest::Isolated, Vec::new()),
@@ -48,7 +52,7 @@ impl Containers {
         let containers = self.list_standalone();
         let endpoints =
             containers.iter().flat_map(|other| NetworkMembership::from_container(other).endpoints);
-        let in_network = endpoints.filter(|e| e.network == network.id || e.network == network.name);
+        let in_network = endpoints.filter(|endpoint| endpoint.refers_to(network));
         in_network.filter_map(|endpoint| endpoint.static_ipv4).collect()
     }
 
@@ -65,6 +69,7 @@ impl Containers {
                 }
                 continue;
             };
+
             if let Some(address) = endpoint.static_ipv4 {
                 network.validate_static_address(address)?;
             }
@@ -87,19 +92,19 @@ impl Containers {
     /// Validates that the static IPv6 address is in the network's subnet and is not in use.
     fn validate_static_ipv6(&self, id: &str, network: &Network, endpoint: &Endpoint) -> Result<()> {
         let Some(address) = endpoint.static_ipv6 else { return Ok(()) };
-        let invalid = |message: String| Err(ContainersError::Invalid(message));
         if !network.subnet6.is_some_and(|subnet| subnet.contains(&address)) {
-            let name = &network.name;
-            return invalid(format!(
-                "address {address} is not in an IPv6 subnet of network {name}"
-            ));
+            let message =
+                format!("address {address} is not in an IPv6 subnet of network {}", network.name);
+            return Err(ContainersError::Invalid(message));
         }
-        let mut peers =
-            self.attached_containers(&network.id).into_iter().filter(|(other, _)| other.id != id);
-        match peers.find(|(_, peer)| peer.ipv6_address(network) == Some(address)) {
-            Some((other, _)) => invalid(format!("address {address} is in use by {}", other.name)),
-            None => Ok(()),
+
+        for (other, peer) in self.attached_containers(&network.id) {
+            if other.id != id && peer.ipv6_address(network) == Some(address) {
+                let message = format!("address {address} is in use by {}", other.name);
+                return Err(ContainersError::Invalid(message));
+            }
         }
+        Ok(())
     }
 
     /// Returns the port mappings to publish for the container.
@@ -113,6 +118,7 @@ impl Containers {
         if self.endpoint_network(gateway).is_some_and(|network| network.lan.is_some()) {
             return Vec::new();
         }
+
         let mut ports = settings.ports.clone();
         if settings.publish_all {
             let mut mapped: HashSet<_> =
@@ -123,9 +129,12 @@ impl Containers {
                 }
             }
         }
+
         let default_ip =
             self.endpoint_network(gateway).and_then(|network| network.bridge.host_binding);
-        ports.iter_mut().for_each(|port| port.host_ip = port.host_ip.or(default_ip));
+        for port in &mut ports {
+            port.host_ip = port.host_ip.or(default_ip);
+        }
         ports
     }
 
@@ -134,17 +143,24 @@ impl Containers {
         &self,
         settings: &'a ContainerSettings,
     ) -> Option<&'a Endpoint> {
-        let is_external = |endpoint: &&Endpoint| match &endpoint.cluster {
+        let external = settings.endpoints.iter().filter(|endpoint| self.is_external(endpoint));
+        // Unlike `max_by_key`, this selects the first of several endpoints with the same priority.
+        external.min_by_key(|endpoint| Reverse(endpoint.interface.gateway_priority))
+    }
+
+    fn is_external(&self, endpoint: &Endpoint) -> bool {
+        match &endpoint.cluster {
             Some(network) => endpoint.address.is_some() && !network.is_internal,
             None => self.network(&endpoint.network).is_ok_and(|network| network.is_external()),
-        };
-        let external = settings.endpoints.iter().filter(is_external);
-        external.min_by_key(|endpoint| Reverse(endpoint.interface.gateway_priority))
+        }
     }
 
     /// Returns the local network of an endpoint, or `None` for a cluster network.
     pub(crate) fn endpoint_network(&self, endpoint: &Endpoint) -> Option<Network> {
-        self.network(&endpoint.network).ok().filter(|_| endpoint.cluster.is_none())
+        if endpoint.cluster.is_some() {
+            return None;
+        }
+        self.network(&endpoint.network).ok()
     }
 
     /// Returns the configuration of a container's sandbox.
@@ -158,23 +174,39 @@ impl Containers {
 
     /// Converts the container's endpoints to data plane attachments.
     pub(crate) fn data_plane_attachments(&self, settings: &ContainerSettings) -> Vec<Attachment> {
-        let attachment = |endpoint: &Endpoint| {
-            let network_id = match &endpoint.cluster {
-                Some(network) => network.id.clone(),
-                None => format!("{NODE_LOCAL_PREFIX}{}", endpoint.network),
-            };
-            let mut interface = endpoint.interface.clone();
-            let (network, address) = (self.endpoint_network(endpoint), endpoint.address?);
-            let lan = network.as_ref().and_then(|network| network.lan_network(address));
-            let prefix = network.and_then(|network| network.bridge.interface_prefix);
-            if let Some(prefix) = prefix.filter(|_| interface.name == InterfaceName::Default) {
-                interface.name = InterfaceName::Prefix(prefix);
-            }
-            let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
-            let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
-            let (address, mac) = (IpAddr::V4(address), endpoint.mac);
-            Some(Attachment { network_id, address, mac, extra, interface, lan })
+        settings
+            .endpoints
+            .iter()
+            .filter_map(|endpoint| self.data_plane_attachment(endpoint))
+            .collect()
+    }
+
+    /// Returns `None` if the endpoint has no address.
+    fn data_plane_attachment(&self, endpoint: &Endpoint) -> Option<Attachment> {
+        let address = endpoint.address?;
+        let network_id = match &endpoint.cluster {
+            Some(network) => network.id.clone(),
+            None => format!("{NODE_LOCAL_PREFIX}{}", endpoint.network),
         };
-        settings.endpoints.iter().filter_map(attachment).collect()
+        let network = self.endpoint_network(endpoint);
+        let lan = network.as_ref().and_then(|network| network.lan_network(address));
+
+        let mut interface = endpoint.interface.clone();
+        if interface.name == InterfaceName::Default
+            && let Some(prefix) = network.and_then(|network| network.bridge.interface_prefix)
+        {
+            interface.name = InterfaceName::Prefix(prefix);
+        }
+
+        let static_ipv6 = endpoint.static_ipv6.map(IpAddr::V6);
+        let extra = endpoint.link_local.iter().copied().chain(static_ipv6).collect();
+        Some(Attachment {
+            network_id,
+            address: IpAddr::V4(address),
+            mac: endpoint.mac,
+            extra,
+            interface,
+            lan,
+        })
     }
 }

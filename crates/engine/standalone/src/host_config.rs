@@ -159,7 +159,9 @@ impl ContainerSettings {
     pub fn clear_runtime_state(&mut self) {
         self.started = false;
         self.bound_ports.clear();
-        self.endpoints.iter_mut().for_each(|endpoint| endpoint.address = None);
+        for endpoint in &mut self.endpoints {
+            endpoint.address = None;
+        }
     }
 }
 
@@ -183,6 +185,11 @@ impl Endpoint {
     pub fn addresses(&self, network: &Network) -> Vec<IpAddr> {
         let ipv6 = self.ipv6_address(network).map(IpAddr::V6);
         self.address.map(IpAddr::V4).into_iter().chain(ipv6).collect()
+    }
+
+    /// Returns whether the endpoint names the local `network`, by its ID or by its name.
+    pub(crate) fn refers_to(&self, network: &Network) -> bool {
+        self.network == network.id || self.network == network.name
     }
 
     /// Returns whether the endpoint is on `network`: the ID of a local network, or the name or ID of a cluster network.

@@ -11,8 +11,7 @@ use swarm_sandbox::network::Network;
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 use crate::host_config::{
-    ContainerSettings, Endpoint, NetworkMembership, NetworkMode, PortRange, Protocol,
-    parse_container_port,
+    ContainerSettings, Endpoint, NetworkMembership, NetworkMode, Protocol, parse_container_port,
 };
 
 /// Docker's error for a link from or to a container on the host network.
@@ -36,35 +35,41 @@ impl Containers {
         if !self.has_legacy_links(&settings.network, &settings.endpoints) {
             return Ok(());
         }
+
         for (reference, _) in &mut settings.links {
-            let mut visited = BTreeSet::new();
-            *reference = loop {
-                let target = self.get_standalone(reference).map_err(|error| {
-                    ContainersError::Invalid(format!(
-                        "could not get container for {reference}: {error}"
-                    ))
-                })?;
-                match NetworkMembership::from_container(&target).network {
-                    NetworkMode::Container(owner) if visited.insert(target.id.clone()) => {
-                        *reference = owner
-                    }
-                    NetworkMode::Host => {
-                        return Err(ContainersError::Invalid(
-                            HOST_NETWORK_LINK_CONFLICT.to_owned(),
-                        ));
-                    }
-                    _ => break target.id,
-                }
-            };
+            *reference = self.resolve_link_target(reference.clone())?;
         }
         Ok(())
     }
 
+    /// Follows `--network container:NAME` to the owner of the network, and returns its ID.
+    fn resolve_link_target(&self, mut reference: String) -> Result<String> {
+        let mut visited = BTreeSet::new();
+        loop {
+            let target = self.get_standalone(&reference).map_err(|error| {
+                ContainersError::Invalid(format!(
+                    "could not get container for {reference}: {error}"
+                ))
+            })?;
+
+            match NetworkMembership::from_container(&target).network {
+                NetworkMode::Container(owner) if visited.insert(target.id.clone()) => {
+                    reference = owner
+                }
+                NetworkMode::Host => {
+                    return Err(ContainersError::Invalid(HOST_NETWORK_LINK_CONFLICT.to_owned()));
+                }
+                _ => return Ok(target.id),
+            }
+        }
+    }
+
     /// Returns whether links are implemented with the hosts file instead of DNS records.
     fn has_legacy_links(&self, mode: &NetworkMode, endpoints: &[Endpoint]) -> bool {
-        let is_default =
-            |endpoint: &Endpoint| self.network(&endpoint.network).is_ok_and(|n| n.is_default());
-        *mode == NetworkMode::None || endpoints.iter().any(is_default)
+        *mode == NetworkMode::None
+            || endpoints.iter().any(|endpoint| {
+                self.network(&endpoint.network).is_ok_and(|network| network.is_default())
+            })
     }
 
     /// Returns the target and alias of each link of a container on the default network. A link ends when its target is
@@ -75,15 +80,23 @@ impl Containers {
     ) -> Option<Vec<(ContainerState, String)>> {
         let NetworkMembership { network, endpoints, links } =
             NetworkMembership::from_container(container);
-        let resolve =
-            |(target, alias): (String, String)| Some((self.get_standalone(&target).ok()?, alias));
-        (links.is_empty() || self.has_legacy_links(&network, &endpoints))
-            .then(|| links.into_iter().filter_map(resolve).collect())
+        if !links.is_empty() && !self.has_legacy_links(&network, &endpoints) {
+            return None;
+        }
+
+        let mut resolved = Vec::new();
+        for (target, alias) in links {
+            if let Ok(target) = self.get_standalone(&target) {
+                resolved.push((target, alias));
+            }
+        }
+        Some(resolved)
     }
 
     /// Returns the link targets of a container on the default network. Fails if a target is not running.
     pub(crate) async fn link_targets(&self, parent: &ContainerState) -> Result<Vec<LinkTarget>> {
-        let (name, mut targets) = (&parent.name, Vec::new());
+        let name = &parent.name;
+        let mut targets = Vec::new();
         for (container, alias) in self.legacy_links(parent).unwrap_or_default() {
             let endpoints = NetworkMembership::from_container(&container).endpoints;
             let Some(address) = endpoints.iter().find_map(|endpoint| endpoint.address) else {
@@ -92,6 +105,7 @@ impl Containers {
                     "Cannot link to a non running container: /{target} AS /{name}/{alias}"
                 )));
             };
+
             let ports = self.exposed_ports(&container).await;
             targets.push(LinkTarget { alias, address, container, ports });
         }
@@ -106,32 +120,30 @@ impl Containers {
         let settings = ContainerSettings::from_container(container);
         let image = self.inner.engine.images().get(&container.image_id).await.ok();
         let image_ports = image.map(|image| image.config.exposed_ports).unwrap_or_default();
-        let published =
-            settings.ports.iter().map(|PortRange { target, protocol, .. }| (*target, *protocol));
-        let container_ports = settings.exposed.iter().copied().chain(published);
-        image_ports
-            .keys()
-            .filter_map(|text| parse_container_port(text))
-            .chain(container_ports)
-            .collect()
+
+        let mut ports = BTreeSet::new();
+        ports.extend(image_ports.keys().filter_map(|text| parse_container_port(text)));
+        ports.extend(settings.exposed);
+        ports.extend(settings.ports.iter().map(|range| (range.target, range.protocol)));
+        ports
     }
 
     /// Removes the link with the specified alias. A running container keeps the link until it exits.
     pub async fn unlink(&self, reference: &str, alias: &str) -> Result<()> {
         let container = self.get_standalone(reference)?;
-        if !ContainerSettings::from_container(&container)
-            .links
-            .iter()
-            .any(|(_, name)| name == alias)
-        {
+        let links = ContainerSettings::from_container(&container).links;
+        if !links.iter().any(|(_, name)| name == alias) {
             let message = format!("container {} has no link named {alias}", container.name);
             return Err(ContainersError::Invalid(message));
         }
+
         let entry = self.entry(&container.id);
         let _guard = entry.op_lock.lock().await;
-        let remove_link =
-            |settings: &mut ContainerSettings| settings.links.retain(|(_, name)| name != alias);
-        self.update_settings(&container.id, remove_link).await.map(drop)
+        self.update_settings(&container.id, |settings| {
+            settings.links.retain(|(_, name)| name != alias)
+        })
+        .await?;
+        Ok(())
     }
 }
 
@@ -147,23 +159,29 @@ impl LinkTarget {
 
     /// Returns the Docker-compatible link environment variables for the container called `name`.
     pub fn environment(&self, name: &str) -> Vec<String> {
-        let (alias, address) = (&self.alias, self.address);
+        let Self { alias, address, .. } = self;
         let prefix = alias.to_uppercase().replace('-', "_");
-        let url =
-            |(port, protocol): &(u16, Protocol)| format!("{}://{address}:{port}", protocol.name());
         let mut env = vec![format!("{prefix}_NAME=/{name}/{alias}")];
-        env.extend(self.ports.first().map(|port| format!("{prefix}_PORT={}", url(port))));
-        for exposed in &self.ports {
-            let (port, protocol) = (exposed.0, exposed.1.name());
+
+        if let Some((port, protocol)) = self.ports.first() {
+            env.push(format!("{prefix}_PORT={}://{address}:{port}", protocol.name()));
+        }
+        for (port, protocol) in &self.ports {
+            let protocol = protocol.name();
             let key = format!("{prefix}_PORT_{port}_{}", protocol.to_uppercase());
-            env.push(format!("{key}={}", url(exposed)));
+            env.push(format!("{key}={protocol}://{address}:{port}"));
             env.push(format!("{key}_ADDR={address}"));
             env.push(format!("{key}_PORT={port}"));
             env.push(format!("{key}_PROTO={protocol}"));
         }
-        let target_env = self.container.spec().env.iter().filter_map(|entry| entry.split_once('='));
-        let target_env = target_env.filter(|(name, _)| !EXCLUDED_ENV.contains(name));
-        env.extend(target_env.map(|(name, value)| format!("{prefix}_ENV_{name}={value}")));
+
+        for entry in &self.container.spec().env {
+            if let Some((variable, value)) = entry.split_once('=')
+                && !EXCLUDED_ENV.contains(&variable)
+            {
+                env.push(format!("{prefix}_ENV_{variable}={value}"));
+            }
+        }
         env
     }
 }
@@ -176,13 +194,16 @@ pub(crate) fn link_records(
     members: &[(ContainerState, Endpoint)],
 ) -> ZoneChange {
     let settings = NetworkMembership::from_container(container);
-    let links = endpoint.links.iter().chain(&settings.links);
-    let link_record = |(target, alias): &(String, String)| {
-        let is_target = |(member, _): &&(ContainerState, Endpoint)| {
-            member.name == *target || member.id.starts_with(target.as_str())
-        };
-        let (_, target_endpoint) = members.iter().find(is_target)?;
-        Some((swarm_dns::normalize_name(alias), Some(target_endpoint.addresses(network))))
-    };
-    ZoneChange { names: links.filter_map(link_record).collect(), ..ZoneChange::default() }
+
+    let mut change = ZoneChange::default();
+    for (target, alias) in endpoint.links.iter().chain(&settings.links) {
+        let member = members
+            .iter()
+            .find(|(member, _)| member.name == *target || member.id.starts_with(target.as_str()));
+        if let Some((_, target_endpoint)) = member {
+            let addresses = target_endpoint.addresses(network);
+            change.names.push((swarm_dns::normalize_name(alias), Some(addresses)));
+        }
+    }
+    change
 }

@@ -6,7 +6,7 @@ use swarm_spec::hosts::HOST_GATEWAY;
 
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
-use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
+use crate::host_config::{ContainerSettings, NetworkMode};
 use crate::links::LinkTarget;
 
 impl Containers {
@@ -27,6 +27,7 @@ impl Containers {
             };
             lines.push((address, name.clone()));
         }
+
         lines.extend(links.iter().map(LinkTarget::hosts_entry));
         Ok(lines)
     }
@@ -36,6 +37,7 @@ impl Containers {
         if let Some(address) = self.sandboxes().network_defaults().host_gateway {
             return Ok(address);
         }
+
         let Some(endpoint) = self.gateway_endpoint(settings) else {
             return Ok(Ipv4Addr::LOCALHOST.into());
         };
@@ -48,16 +50,20 @@ impl Containers {
     /// Returns the container's resolv.conf, or `None` for a copy of the host's file.
     pub(crate) fn resolv_conf(&self, settings: &ContainerSettings) -> Option<String> {
         let host = self.sandboxes().host_resolv_conf().current();
-        let is_default =
-            |endpoint: &Endpoint| self.endpoint_network(endpoint).is_some_and(|n| n.is_default());
-        // The default network has no DNS records, so explicit name servers are used directly, as in Docker.
-        let bypasses_resolver =
-            !settings.dns.nameservers.is_empty() && settings.endpoints.iter().all(is_default);
+
+        // The default network has no DNS records, so explicit name servers are used directly, as in
+        // Docker.
+        let bypasses_resolver = !settings.dns.nameservers.is_empty()
+            && settings.endpoints.iter().all(|endpoint| {
+                self.endpoint_network(endpoint).is_some_and(|network| network.is_default())
+            });
+
         if settings.network == NetworkMode::Private && !bypasses_resolver {
             Some(host.for_container(&settings.dns).to_string())
+        } else if settings.dns != Default::default() || host.is_customized {
+            Some(host.for_host_network(&settings.dns).to_string())
         } else {
-            (settings.dns != Default::default() || host.is_customized)
-                .then(|| host.for_host_network(&settings.dns).to_string())
+            None
         }
     }
 }

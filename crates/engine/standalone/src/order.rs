@@ -32,8 +32,10 @@ impl DependencyGraph {
 
     /// Calls `stop` for each container once it has completed for all dependents. Unrelated containers stop concurrently.
     pub async fn stop_in_order<F: Future<Output = ()>>(&self, stop: impl Fn(String) -> F) {
+        // A token serves as a latch here: it is canceled when its container has stopped.
         let stopped: BTreeMap<String, CancellationToken> =
             self.0.keys().map(|id| (id.clone(), CancellationToken::new())).collect();
+
         let mut stops = Vec::new();
         for (id, done) in &stopped {
             let dependents: Vec<CancellationToken> = stopped
@@ -54,7 +56,8 @@ impl DependencyGraph {
     }
 
     fn reaches(&self, from: &str, to: &str) -> bool {
-        let (mut queue, mut visited) = (vec![from], BTreeSet::new());
+        let mut queue = vec![from];
+        let mut visited = BTreeSet::new();
         while let Some(id) = queue.pop() {
             if id == to {
                 return true;

@@ -41,9 +41,10 @@ impl Check<Containers> for FailedStarts {
                 continue;
             }
             let settings = ContainerSettings::from_container(&container);
-            let Some(failure) = settings.failure.filter(|_| !settings.was_stopped) else {
+            if settings.was_stopped {
                 continue;
-            };
+            }
+            let Some(failure) = settings.failure else { continue };
 
             let name = &container.name;
             let cause = format!("failed to start (attempt {attempts}): {}", failure.message);

@@ -18,10 +18,12 @@ impl Containers {
             self.inner.engine.kill_and_wait(&id).await?;
             return Ok(self.inner.engine.remove(&id, volumes).await?);
         }
+
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
         // Check again, because the container may have been started or removed before the lock was acquired.
         self.ensure_removable(&id, force)?;
+
         self.cancel_restart(&id);
         self.inner.engine.kill_and_wait(&id).await?;
         self.release_network(&id).await;
@@ -38,6 +40,7 @@ impl Containers {
             Phase::Running => "running",
             Phase::Created | Phase::Exited(_) => return Ok(()),
         };
+
         if force {
             return Ok(());
         }
@@ -95,6 +98,7 @@ impl Containers {
     ) -> ContainerSettings {
         let mut settings = before.clone();
         settings.clear_runtime_state();
+
         // The container may have been disconnected from all networks since it started.
         let has_sandbox = matches!(before.network, NetworkMode::Private | NetworkMode::None);
         if has_sandbox

@@ -49,8 +49,9 @@ impl RestartPolicy {
 
 /// Returns the delay before the next restart, based on the previous delay and the container's uptime.
 pub fn next_restart_delay(last: Option<Duration>, uptime: Duration) -> Duration {
-    let last = last.filter(|_| uptime < BACKOFF_RESET_UPTIME);
-    Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY).after(last.unwrap_or_default())
+    let last =
+        if uptime < BACKOFF_RESET_UPTIME { last.unwrap_or_default() } else { Duration::ZERO };
+    Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY).after(last)
 }
 
 #[cfg(test)]

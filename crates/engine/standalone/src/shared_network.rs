@@ -26,6 +26,7 @@ impl Containers {
         if let Ok(other) = self.inner.engine.inspect(reference) {
             *reference = other.id;
         }
+
         // A missing image is reported when the container is created.
         let Ok(image) = self.inner.engine.images().get(&spec.image).await else { return Ok(()) };
         let inherited = image.config.exposed_ports.keys();
@@ -41,13 +42,12 @@ impl Containers {
     /// Restarts the containers that are still in the network namespace of a previous run of `owner`. That namespace has
     /// lost its interfaces, and a running process cannot be moved to another one.
     pub(crate) fn spawn_network_rejoin(&self, owner: String) -> JoinHandle<Option<()>> {
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move {
+        let containers = self.clone();
+        self.spawn_background(async move {
             let mut members = containers.list_standalone();
             members.retain(|container| containers.shares_network_of(container, &owner));
             join_all(members.iter().map(|member| containers.rejoin(member, &owner))).await;
-        };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task))
+        })
     }
 
     fn shares_network_of(&self, container: &ContainerState, owner: &str) -> bool {
@@ -60,12 +60,14 @@ impl Containers {
     }
 
     async fn rejoin(&self, member: &ContainerState, owner: &str) {
-        let (id, name) = (&member.id, &member.name);
+        let id = &member.id;
+        let name = &member.name;
         let entry = self.entry(id);
         let _guard = entry.op_lock.lock().await;
         if !self.must_rejoin(id, owner).await {
             return;
         }
+
         tracing::info!(container = %name, "restarting container to rejoin its shared network");
         if let Err(error) = self.inner.engine.stop(id, None, None).await {
             tracing::warn!(container = %name, %error, "failed to stop container");
@@ -85,13 +87,17 @@ impl Containers {
             && !settings.auto_remove
             && !settings.was_stopped
             && !self.inner.host_shutdown.is_cancelled();
-        let Some(pid) = container.pid.filter(|_| is_eligible) else { return false };
+        if !is_eligible {
+            return false;
+        }
+
+        let Some(pid) = container.pid else { return false };
         let Ok(EngineNetwork::Namespace(expected)) = self.shared_network(id, owner) else {
             return false;
         };
-        let actual = format!("/proc/{pid}/ns/net");
-        let inodes = (namespace_inode(Path::new(&actual)).await, namespace_inode(&expected).await);
-        matches!(inodes, (Some(actual), Some(expected)) if actual != expected)
+        let actual = namespace_inode(Path::new(&format!("/proc/{pid}/ns/net"))).await;
+        let expected = namespace_inode(&expected).await;
+        actual.is_some() && expected.is_some() && actual != expected
     }
 }
 

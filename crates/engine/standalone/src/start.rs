@@ -44,18 +44,19 @@ impl Containers {
 
     /// Like [`Containers::start`], but the caller must hold the container's lock.
     pub(crate) async fn start_locked(&self, id: &str) -> Result<()> {
-        let reset_restart_state = |settings: &mut ContainerSettings| {
-            (settings.restart_count, settings.was_stopped) = (0, false);
-        };
-        let result = self.start_container(id, reset_restart_state).await;
+        let result = self
+            .start_container(id, |settings| {
+                settings.restart_count = 0;
+                settings.was_stopped = false;
+            })
+            .await;
+
         if result.is_ok() {
             self.entry(id).state.lock().restart_delay = None;
-        }
-        let should_remove = |container: ContainerState| {
-            container.phase != Phase::Running
-                && ContainerSettings::from_container(&container).auto_remove
-        };
-        if result.is_err() && self.get_standalone(id).is_ok_and(should_remove) {
+        } else if let Ok(container) = self.get_standalone(id)
+            && container.phase != Phase::Running
+            && ContainerSettings::from_container(&container).auto_remove
+        {
             self.remove_exited_locked(id).await;
         }
         result
@@ -72,22 +73,24 @@ impl Containers {
             let message = format!("container {} is already running", container.name);
             return Err(ContainersError::InvalidState(message));
         }
+
         if self.inner.host_shutdown.is_cancelled() {
             let message = format!("cannot start {}: the host is shutting down", container.name);
             return Err(ContainersError::InvalidState(message));
         }
+
         // The previous exit may not have been handled yet, so release its resources first.
         let mut settings = self
             .release_network_using(&container, &ContainerSettings::from_container(&container))
             .await;
         change(&mut settings);
         settings.failure = None;
+
         let result = self.set_up_and_start(&container, &mut settings).await;
         if let Err(error) = &result {
             let mut settings = self.release_network_using(&container, &settings).await;
-            let (code, message) =
-                (error.exit_code().unwrap_or(START_FAILURE_CODE), error.to_string());
-            settings.failure = Some(StartFailure { code, message });
+            let code = error.exit_code().unwrap_or(START_FAILURE_CODE);
+            settings.failure = Some(StartFailure { code, message: error.to_string() });
             self.save_settings(id, &settings).await;
         }
         result
@@ -103,19 +106,23 @@ impl Containers {
         for endpoint in &mut settings.endpoints {
             // Resolve the network now, because it may have been created after the container.
             if let Ok(network) = self.network(&endpoint.network) {
-                (endpoint.network, endpoint.cluster) = (network.id, None);
+                endpoint.network = network.id;
+                endpoint.cluster = None;
             }
         }
+
         let network = self.reserve_network(container, settings).await?;
         let users = self.create_user_namespace(id, settings.is_confined).await?;
         self.sandboxes().host_resolv_conf().refresh().await;
         let pid = self.pid_sharing(container, settings)?;
+
         let ports = match settings.network {
             NetworkMode::Private => self.ports_to_publish(container, settings).await,
             NetworkMode::None | NetworkMode::Host | NetworkMode::Container(_) => Vec::new(),
         };
         // Fixed ports are saved with the setup, which avoids a second write of the container's record.
         settings.bound_ports = ports.iter().filter_map(|range| range.fixed()).collect();
+
         let links = self.link_targets(container).await?;
         let secret_env = std::mem::take(&mut self.entry(id).state.lock().secret_env);
         let mut options = StartOptions {
@@ -132,6 +139,7 @@ impl Containers {
             secret_env,
             metadata: Some(settings.to_value()),
         };
+
         if let NetworkMode::Container(other) = &settings.network {
             // A container that shares a network namespace also shares the hostname, hosts file and DNS configuration.
             let other = self.inner.engine.inspect(other)?;
@@ -140,6 +148,9 @@ impl Containers {
             options.hosts.clone_from(&other.spec().hosts);
             options.resolv_conf.clone_from(&other.spec().resolv_conf);
         }
+
+        // The sandbox is created while the shim sets up the container. The shim waits for
+        // `sandbox_ready` before it joins the network namespace.
         let engine = &self.inner.engine;
         let (ready_tx, ready_rx) = oneshot::channel();
         let connect = async {
@@ -153,6 +164,7 @@ impl Containers {
             tokio::join!(connect, engine.set_up_with(id, options, sandbox_ready));
         sandbox_result?;
         setup_result?;
+
         // Save again if host ports have been assigned from a range.
         self.save_settings(id, settings).await;
         engine.start(id).await?;
@@ -192,6 +204,7 @@ impl Containers {
             NetworkMode::Host => return Ok(EngineNetwork::Host),
             NetworkMode::Container(other) => return self.shared_network(&container.id, other),
         }
+
         let netns_path =
             self.sandboxes().net().await?.sandbox_path(&Self::sandbox_id(&container.id));
         Ok(EngineNetwork::Namespace(netns_path))
@@ -202,6 +215,7 @@ impl Containers {
         if !is_confined {
             return Ok(None);
         }
+
         let userns = Some(UsernsConfig { host_ids: HostIds::None, group: None });
         let config = SandboxConfig { userns, ..SandboxConfig::default() };
         let sandbox = self.sandboxes().ensure(&Self::sandbox_id(id), config).await?;
@@ -226,6 +240,7 @@ impl Containers {
             }
             NetworkMode::Host | NetworkMode::Container(_) => return Ok(()),
         }
+
         let config = self.sandbox_config(settings, ports);
         settings.bound_ports = self.sandboxes().ensure(&sandbox_id, config).await?.host_ports;
         self.update_dns_records(settings).await?;
@@ -242,6 +257,7 @@ impl Containers {
             let message = format!("cannot join network of a non running container: {}", other.name);
             return Err(ContainersError::InvalidState(message));
         }
+
         match &other.plan().network {
             EngineNetwork::None => {
                 Ok(EngineNetwork::Namespace(self.namespace_path(reference, "net")?))

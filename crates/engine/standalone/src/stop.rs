@@ -44,6 +44,7 @@ impl Containers {
             let message = format!("container {} is not running", container.id);
             return Err(ContainersError::InvalidState(message));
         }
+
         let is_stop_signal =
             signal == container.stop_signal() || matches!(signal, SIGKILL | SIGTERM);
         // A slow operation must not block a kill. If it holds the lock, it determines whether the container restarts.
@@ -54,11 +55,13 @@ impl Containers {
                 self.mark_stopped(&container).await?;
             }
         }
+
         match self.inner.engine.kill(&container.id, signal).await {
             // The container has just exited or is waiting for its next restart, so it has no process.
             Err(EngineError::InvalidState { .. }) => {}
             result => result?,
         }
+
         // Wait for the exit because clients usually remove the container next. The timeout covers hung containers.
         if signal == SIGKILL
             && timeout(KILL_TIMEOUT, self.inner.engine.wait(&container.id)).await.is_ok()
@@ -83,6 +86,7 @@ impl Containers {
         self.inner.engine.stop(&id, signal, grace_period).await?;
         self.start_locked(&id).await?;
         drop(guard);
+
         self.inner.engine.publish_event(&id, ContainerAction::Restart)?;
         // The result is an error only if the task panicked.
         let _ = self.spawn_network_rejoin(id).await;
@@ -95,9 +99,11 @@ impl Containers {
         if container.owner() == Owner::Task {
             return Ok(container.phase == Phase::Running);
         }
+
         let entry = self.entry(id);
         let _guard = entry.op_lock.lock().await;
         self.cancel_restart(id);
+
         // The container may have been started before the lock was acquired.
         let container = self.get_standalone(id)?;
         self.mark_stopped(&container).await?;

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use swarm_engine::{ContainerAction, ContainerState, Owner, Phase, RemoveVolumes};
+use swarm_engine::{ContainerAction, ContainerEvent, ContainerState, Owner, Phase, RemoveVolumes};
 use swarm_overlay_net::NODE_LOCAL_PREFIX;
+use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::auto_start::AutoStart;
-use crate::containers::Containers;
+use crate::containers::{Containers, RuntimeState};
 use crate::error::Result;
 use crate::host_config::{ContainerSettings, NetworkMode, PortRange};
 use crate::restart::next_restart_delay;
@@ -18,10 +19,11 @@ impl Containers {
     /// Restores the existing containers and starts handling container exits.
     pub async fn resume(&self) {
         // Subscribe first so that no exit is missed.
-        let mut events = self.inner.engine.subscribe_events();
+        let events = self.inner.engine.subscribe_events();
         if let Err(error) = self.remove_stale_sandboxes().await {
             tracing::warn!(%error, "failed to remove stale network sandboxes");
         }
+
         let mut to_start = Vec::new();
         for container in self.list_standalone() {
             match self.resume_container(&container).await {
@@ -33,32 +35,33 @@ impl Containers {
                 }
             }
         }
+
         self.resume_attachments();
         self.start_in_order(&to_start);
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move {
-            loop {
-                match events.recv().await {
-                    Ok(event) if matches!(event.action, ContainerAction::Die(_)) => {
-                        containers.spawn_exit_handler(event.id);
+
+        let containers = self.clone();
+        self.spawn_background(async move { containers.handle_events(events).await });
+    }
+
+    async fn handle_events(&self, mut events: Receiver<ContainerEvent>) {
+        loop {
+            match events.recv().await {
+                Ok(event) => match event.action {
+                    ContainerAction::Die(_) => self.spawn_exit_handler(event.id),
+                    ContainerAction::Start if self.get_standalone(&event.id).is_ok() => {
+                        self.spawn_network_rejoin(event.id);
                     }
-                    Ok(event)
-                        if matches!(event.action, ContainerAction::Start)
-                            && containers.get_standalone(&event.id).is_ok() =>
-                    {
-                        containers.spawn_network_rejoin(event.id);
+                    _ => {}
+                },
+                // The lost events may include exits.
+                Err(RecvError::Lagged(_)) => {
+                    for container in self.list_standalone().into_iter().filter(has_unhandled_exit) {
+                        self.spawn_exit_handler(container.id);
                     }
-                    Ok(_) => {}
-                    Err(RecvError::Lagged(_)) => {
-                        let exited =
-                            containers.list_standalone().into_iter().filter(has_unhandled_exit);
-                        exited.for_each(|container| containers.spawn_exit_handler(container.id));
-                    }
-                    Err(RecvError::Closed) => return,
                 }
+                Err(RecvError::Closed) => return,
             }
-        };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
+        }
     }
 
     /// Deletes the sandboxes of stopped containers that a killed daemon left behind.
@@ -66,6 +69,7 @@ impl Containers {
         if !self.sandboxes().has_previous_state() && !self.inner.cluster.is_cluster_member() {
             return Ok(());
         }
+
         let running = self
             .list_standalone()
             .into_iter()
@@ -86,6 +90,7 @@ impl Containers {
             self.remove_exited_locked(&container.id).await;
             return Ok(false);
         }
+
         let settings = ContainerSettings::from_container(container);
         let id = &container.id;
         match resume_action(&container.phase, &settings) {
@@ -120,6 +125,7 @@ impl Containers {
         if settings.network != NetworkMode::Private {
             return Ok(());
         }
+
         self.assign_addresses(&container.id, &mut settings).await?;
         let ports = settings.bound_ports.iter().copied().map(PortRange::from).collect();
         let config = self.sandbox_config(&settings, ports);
@@ -129,9 +135,8 @@ impl Containers {
     }
 
     fn spawn_exit_handler(&self, id: String) {
-        let (containers, cancel) = (self.clone(), self.inner.cancel.clone());
-        let task = async move { containers.handle_exit(&id).await };
-        self.inner.background_tasks.spawn(cancel.run_until_cancelled_owned(task));
+        let containers = self.clone();
+        self.spawn_background(async move { containers.handle_exit(&id).await });
     }
 
     /// Handles the exit of a container unless it has already been handled.
@@ -140,24 +145,20 @@ impl Containers {
         if self.get_standalone(id).is_err() {
             return;
         }
+
         let entry = self.entry(id);
         let _guard = entry.op_lock.lock().await;
         let Ok(container) = self.get_standalone(id) else { return self.remove_entry(id) };
         if !has_unhandled_exit(&container) {
             return;
         }
+
         if self.inner.host_shutdown.is_cancelled() {
             // The exit is not marked as handled, so that the next daemon applies the restart policy.
             self.release_network(id).await;
         } else if self.is_restarting(&container) {
             self.release_network_and_save(id).await;
-            let uptime = entry
-                .state
-                .lock()
-                .started_at
-                .map_or(Duration::ZERO, |started_at| started_at.elapsed());
-            let delay = next_restart_delay(entry.state.lock().restart_delay, uptime);
-            entry.state.lock().restart_delay = Some(delay);
+            let delay = entry.state.lock().advance_restart_delay();
             let start = AutoStart { delay, counts_as_restart: true, ..AutoStart::default() };
             self.schedule_start(id.to_owned(), start);
         } else if ContainerSettings::from_container(&container).auto_remove {
@@ -168,6 +169,15 @@ impl Containers {
     }
 }
 
+impl RuntimeState {
+    /// Returns the delay before the next restart, and stores it for the one after.
+    fn advance_restart_delay(&mut self) -> Duration {
+        let uptime = self.started_at.map(|started_at| started_at.elapsed()).unwrap_or_default();
+        let delay = next_restart_delay(self.restart_delay, uptime);
+        self.restart_delay = Some(delay);
+        delay
+    }
+}
 /// Action for an existing container when the daemon starts.
 #[derive(Debug, PartialEq, Eq)]
 enum ResumeAction {

@@ -40,9 +40,11 @@ impl ManifestEntry {
 pub(super) fn manifest_entries(contents: &ArchiveContents) -> Result<Vec<ManifestEntry>> {
     let items: Vec<ManifestEntry> = contents.parse_document("manifest.json")?;
     check_count("the number of images in the archive", items.len())?;
+
     let tag_count: usize =
         items.iter().filter_map(|item| item.repo_tags.as_ref()).map(Vec::len).sum();
     check_count("the number of tags in the archive", tag_count)?;
+
     Ok(items)
 }
 
@@ -52,23 +54,28 @@ pub(super) fn store_images(
     inner: &Inner,
 ) -> Result<Vec<NamedManifest>> {
     let items = manifest_entries(contents)?;
-    let (mut reader, mut layer_cache) = (DocumentReader::new(inner), LayerInfoCache::new());
+    let mut reader = DocumentReader::new(inner);
+    let mut layer_cache = LayerInfoCache::new();
+
     let mut images = Vec::with_capacity(items.len());
     for item in items {
         let (config_digest, config_size) = contents.store_file(inner, &item.config)?;
         let config = ConfigFile::parse(&reader.read(&config_digest)?)?;
-        let layers = item.layers.iter().flatten();
-        let layers =
-            layers.map(|name| contents.store_file(inner, name)).collect::<Result<Vec<_>>>()?;
+
+        let mut layers = Vec::new();
+        for name in item.layers.iter().flatten() {
+            layers.push(contents.store_file(inner, name)?);
+        }
         let digests: Vec<String> = layers.iter().map(|(digest, _)| digest.clone()).collect();
         let compressions = check_layers(inner, &config, &digests, &mut layer_cache)?;
-        let descriptors =
-            layers.into_iter().zip(compressions).map(|((digest, size), compression)| {
-                Descriptor::new(compression.layer_media_type(), digest, size)
-            });
+
+        let mut descriptors = Vec::new();
+        for ((digest, size), compression) in layers.into_iter().zip(compressions) {
+            descriptors.push(Descriptor::new(compression.layer_media_type(), digest, size));
+        }
         let config = Descriptor::new(OCI_CONFIG, config_digest, config_size);
-        let manifest = Manifest::oci(config, descriptors.collect());
-        images.push((store_manifest(inner, &manifest)?, item.tags()?));
+        let digest = store_manifest(inner, &Manifest::oci(config, descriptors))?;
+        images.push((digest, item.tags()?));
     }
     Ok(images)
 }

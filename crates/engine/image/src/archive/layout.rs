@@ -40,43 +40,68 @@ pub(super) fn store_images(
     } else {
         Vec::new()
     };
-    let (stored, layer_cache) = (HashSet::new(), LayerInfoCache::new());
-    let mut layout =
-        LayoutLoader { contents, inner, reader: DocumentReader::new(inner), stored, layer_cache };
-    let mut images: Vec<(bool, NamedManifest)> = Vec::new();
+
+    let mut layout = LayoutLoader {
+        contents,
+        inner,
+        reader: DocumentReader::new(inner),
+        stored: HashSet::new(),
+        layer_cache: LayerInfoCache::new(),
+    };
+    let mut images: Vec<StoredImage> = Vec::new();
     for entry in index.manifests.iter().filter(|entry| entry.is_image()) {
-        let (digest, manifest, parent_index) = layout.resolve(entry, &target, 1)?;
+        let Resolved { digest, manifest, parent_index } = layout.resolve(entry, &target, 1)?;
         let is_native = layout.store_image(&digest, &manifest)?.is_compatible_with(&target);
+
+        // `manifest.json` has further tags. It identifies an image by its configuration file.
         let mut names = annotated_names(entry);
         let config = blob_name(&manifest.config.digest)?;
         for item in docker_entries.iter().filter(|item| item.config() == config) {
             names.tags.extend(item.tags()?.tags);
         }
-        if let Some((digest, index)) = parent_index
+
+        if let Some((index_digest, index)) = parent_index
             && platform.is_none()
             && !names.tags.is_empty()
             && layout.store_index(&index)?
         {
-            names.set_index(digest);
+            names.set_index(index_digest);
         }
-        let is_same_image = |existing: &&mut (bool, NamedManifest)| {
-            existing.1.0 == digest && existing.1.1.index_digest == names.index_digest
-        };
-        match images.iter_mut().find(is_same_image) {
-            Some((_, (_, existing))) => {
-                existing.tags.extend(names.tags);
-                existing.digests.extend(names.digests);
+
+        // An image with several tags can have one entry for each.
+        let existing = images
+            .iter_mut()
+            .find(|image| image.digest == digest && image.names.index_digest == names.index_digest);
+        match existing {
+            Some(image) => {
+                image.names.tags.extend(names.tags);
+                image.names.digests.extend(names.digests);
             }
-            None => images.push((is_native, (digest, names))),
+            None => images.push(StoredImage { digest, names, is_native }),
         }
     }
+
     // Sort the native image last so that it receives any tag shared with other images.
-    images.sort_by_key(|(is_native, _)| *is_native);
-    Ok(images.into_iter().map(|(_, image)| image).collect())
+    images.sort_by_key(|image| image.is_native);
+    Ok(images.into_iter().map(|image| (image.digest, image.names)).collect())
 }
 
-/// A manifest digest, the manifest, and the index that referenced it.
-type Resolved = (String, Manifest, Option<(String, Index)>);
+/// An image whose blobs have been moved into the store.
+struct StoredImage {
+    /// Digest of the manifest.
+    digest: String,
+    names: Names,
+    /// Whether the image is compatible with the target platform.
+    is_native: bool,
+}
+
+/// The manifest to which an entry of `index.json` leads.
+struct Resolved {
+    digest: String,
+    manifest: Manifest,
+    /// The digest and content of the entry, if it is an index.
+    parent_index: Option<(String, Index)>,
+}
 
 struct LayoutLoader<'a> {
     contents: &'a mut ArchiveContents,
@@ -93,28 +118,39 @@ impl LayoutLoader<'_> {
         if depth > MAX_DEPTH {
             return Err(ImageError::Invalid("indexes are nested too deeply".to_owned()));
         }
+
         self.store_blob(&entry.digest)?;
-        let (mut own_digest, mut bytes) = (entry.digest.clone(), self.reader.read(&entry.digest)?);
+        let mut digest = entry.digest.clone();
+        let mut bytes = self.reader.read(&digest)?;
         if let Some(repaired) = add_schema_version(&bytes) {
-            (own_digest, bytes) = (self.inner.blobs.put_bytes(&repaired)?.0, repaired);
+            (digest, _) = self.inner.blobs.put_bytes(&repaired)?;
+            bytes = repaired;
         }
+
         match Document::parse(&bytes)? {
-            Document::Manifest(manifest) => Ok((own_digest, manifest, None)),
+            Document::Manifest(manifest) => Ok(Resolved { digest, manifest, parent_index: None }),
             Document::Index(index) => {
-                let first = || index.manifests.iter().find(|entry| entry.is_image());
-                let selected = index.select(&entry.digest, target);
-                let selected = selected.or_else(|error| first().ok_or(error))?;
-                let (digest, manifest, _) = self.resolve(selected, target, depth + 1)?;
-                Ok((digest, manifest, Some((own_digest, index))))
+                let selected = match index.select(&entry.digest, target) {
+                    Ok(selected) => selected,
+                    Err(error) => {
+                        index.manifests.iter().find(|entry| entry.is_image()).ok_or(error)?
+                    }
+                };
+                let resolved = self.resolve(selected, target, depth + 1)?;
+                Ok(Resolved { parent_index: Some((digest, index)), ..resolved })
             }
         }
     }
 
     /// Stores all content listed in an index. Returns `false` if any is missing, as in a single-platform archive.
     fn store_index(&mut self, index: &Index) -> Result<bool> {
+        if index.manifests.len() > MAX_INDEX_ENTRIES {
+            return Ok(false);
+        }
+
         let mut blobs = Vec::new();
         for entry in &index.manifests {
-            if index.manifests.len() > MAX_INDEX_ENTRIES || !self.is_available(&entry.digest) {
+            if !self.is_available(&entry.digest) {
                 return Ok(false);
             }
             self.store_blob(&entry.digest)?;
@@ -122,17 +158,20 @@ impl LayoutLoader<'_> {
             let Ok(Document::Manifest(manifest)) = document else { return Ok(false) };
             blobs.extend(manifest.blobs().map(|blob| blob.digest.clone()));
         }
-        let is_complete = blobs.iter().all(|digest| self.is_available(digest));
-        if is_complete {
-            blobs.iter().try_for_each(|digest| self.store_blob(digest))?;
+        if !blobs.iter().all(|digest| self.is_available(digest)) {
+            return Ok(false);
         }
-        Ok(is_complete)
+
+        for digest in &blobs {
+            self.store_blob(digest)?;
+        }
+        Ok(true)
     }
 
     /// Returns whether the blob is in the store or in the archive.
     fn is_available(&self, digest: &str) -> bool {
-        let is_in_archive = |name: String| self.contents.files.contains_key(&name);
-        self.inner.blobs.has(digest) || blob_name(digest).is_ok_and(is_in_archive)
+        self.inner.blobs.has(digest)
+            || blob_name(digest).is_ok_and(|name| self.contents.files.contains_key(&name))
     }
 
     /// Stores and verifies an image's blobs, and returns its platform.
@@ -141,10 +180,13 @@ impl LayoutLoader<'_> {
         for blob in manifest.blobs() {
             self.store_blob(&blob.digest)?;
         }
+
         let config = ConfigFile::parse(&self.reader.read(&manifest.config.digest)?)
             .map_err(|e| ImageError::Invalid(format!("{digest}: {e}")))?;
-        let layers: Vec<String> = manifest.layers.iter().map(|l| l.digest.clone()).collect();
+        let layers: Vec<String> =
+            manifest.layers.iter().map(|layer| layer.digest.clone()).collect();
         check_layers(self.inner, &config, &layers, &mut self.layer_cache)?;
+
         let ConfigFile { os, architecture, variant, .. } = config;
         Ok(Platform { os, architecture, variant })
     }
@@ -154,11 +196,13 @@ impl LayoutLoader<'_> {
         if self.stored.contains(digest) || self.inner.blobs.has(digest) {
             return Ok(());
         }
+
         let name = blob_name(digest)?;
         if let Some(staged) = self.contents.files.get(&name) {
             let subject = format!("\"{name}\" in the image archive");
             crate::blobs::verify_digest(&subject, digest, &staged.digest)?;
         }
+
         self.contents.store_file(self.inner, &name)?;
         self.stored.insert(digest.to_owned());
         Ok(())
@@ -178,20 +222,32 @@ fn add_schema_version(document: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the image name from the annotations. A bare tag without a repository is ignored.
 fn annotated_names(entry: &Descriptor) -> Names {
-    let annotation = |key: &str| entry.annotations.get(key).map(String::as_str);
-    let ref_name = annotation(REF_NAME_ANNOTATION);
-    let full_name =
-        annotation(IMAGE_NAME_ANNOTATION).or(ref_name.filter(|name| name.contains(['/', ':'])));
-    // Ignore annotation values that are not valid references.
-    let reference = full_name.and_then(|name| ImageRef::parse(name).ok());
-    let Some(reference) = reference.filter(|name| name.digest.is_none()) else {
-        return Names::default();
+    match annotated_reference(entry) {
+        Some(reference) => Names { tags: [reference.tagged_name()].into(), ..Names::default() },
+        None => Names::default(),
+    }
+}
+
+/// Returns `None` unless the annotations contain a valid reference without a digest.
+fn annotated_reference(entry: &Descriptor) -> Option<ImageRef> {
+    let ref_name = entry.annotations.get(REF_NAME_ANNOTATION);
+    let full_name = match entry.annotations.get(IMAGE_NAME_ANNOTATION) {
+        Some(name) => name,
+        None => ref_name.filter(|name| name.contains(['/', ':']))?,
     };
+    let reference = ImageRef::parse(full_name).ok()?;
+    if reference.digest.is_some() {
+        return None;
+    }
+
     // Some tools update only the OCI annotation when they retag an image, so its tag takes precedence.
-    let tag = ref_name.filter(|tag| !tag.contains(['/', ':', '@']));
-    let retagged =
-        tag.and_then(|tag| ImageRef::parse(&format!("{}:{tag}", reference.familiar_name())).ok());
-    Names { tags: [retagged.unwrap_or(reference).tagged_name()].into(), ..Names::default() }
+    if let Some(tag) = ref_name
+        && !tag.contains(['/', ':', '@'])
+        && let Ok(retagged) = ImageRef::parse(&format!("{}:{tag}", reference.familiar_name()))
+    {
+        return Some(retagged);
+    }
+    Some(reference)
 }
 
 #[cfg(test)]

@@ -59,14 +59,19 @@ pub(super) fn store_images(
         contents.parse_document("repositories")?;
     let tag_count = repositories.values().map(BTreeMap::len).sum();
     check_count("the number of tags in the archive", tag_count)?;
-    let reader = DocumentReader::new(inner);
-    let (dirs, layer_cache) = (HashMap::new(), LayerInfoCache::new());
-    let mut loader = LegacyLoader { contents, inner, reader, dirs, layer_cache };
+
+    let mut loader = LegacyLoader {
+        contents,
+        inner,
+        reader: DocumentReader::new(inner),
+        dirs: HashMap::new(),
+        layer_cache: LayerInfoCache::new(),
+    };
     let mut images = Vec::new();
     for (repository, tags) in repositories {
         for (tag, dir) in tags {
             let names = NewImage::named(&format!("{repository}:{tag}")).names()?;
-            images.push((loader.store_image(dir)?, names));
+            images.push((loader.store_image(&dir)?, names));
         }
     }
     Ok(images)
@@ -74,44 +79,68 @@ pub(super) fn store_images(
 
 impl LegacyLoader<'_> {
     /// Stores the image whose top layer is in `dir`, and returns its manifest digest.
-    fn store_image(&mut self, mut dir: String) -> Result<String> {
-        let (mut top, mut layers, mut history) = (None, Vec::new(), Vec::new());
-        while top.is_none() || !dir.is_empty() {
+    fn store_image(&mut self, dir: &str) -> Result<String> {
+        let (stored, top) = self.read_dir(dir)?;
+
+        // Follow the parents down to the base layer, which ends up first.
+        let mut chain = vec![(stored, top.created.clone())];
+        let mut parent = top.parent;
+        while !parent.is_empty() {
             // Also ends a cycle of parents.
-            if layers.len() == MAX_LAYERS {
+            if chain.len() == MAX_LAYERS {
                 let subject = "number of layers".to_owned();
                 return Err(ImageError::LimitExceeded { subject, limit: MAX_LAYERS as u64 });
             }
-            let stored = self.store_dir(&dir)?;
-            let config: LayerConfig =
-                parse_json(&self.reader.read(&stored.config_digest)?, "layer configuration")?;
-            history.insert(0, History { created: config.created.clone(), ..History::default() });
-            layers.insert(0, (stored.layer, stored.diff_id));
-            dir.clone_from(&config.parent);
-            top.get_or_insert(config);
+
+            let (stored, config) = self.read_dir(&parent)?;
+            chain.insert(0, (stored, config.created));
+            parent = config.parent;
         }
-        let LayerConfig { created, author, comment, architecture, os, config, .. } =
-            top.unwrap_or_default();
-        let (layers, diff_ids) = layers.into_iter().unzip();
-        let rootfs = RootFs { kind: "layers".to_owned(), diff_ids };
-        let config = config.unwrap_or_default();
-        let config =
-            ConfigFile { architecture, os, variant: None, created, config, rootfs, history };
-        let origin = Origin { author, comment, ..Origin::default() };
-        Ok(self.inner.store_documents(&config, &origin, layers)?.0)
+
+        let mut layers = Vec::new();
+        let mut diff_ids = Vec::new();
+        let mut history = Vec::new();
+        for (stored, created) in chain {
+            layers.push(stored.layer);
+            diff_ids.push(stored.diff_id);
+            history.push(History { created, ..History::default() });
+        }
+
+        let config = ConfigFile {
+            architecture: top.architecture,
+            os: top.os,
+            variant: None,
+            created: top.created,
+            config: top.config.unwrap_or_default(),
+            rootfs: RootFs { kind: "layers".to_owned(), diff_ids },
+            history,
+        };
+        let origin = Origin { author: top.author, comment: top.comment, ..Origin::default() };
+        let (digest, _) = self.inner.store_documents(&config, &origin, layers)?;
+        Ok(digest)
+    }
+
+    /// Stores the files of `dir` and parses its configuration.
+    fn read_dir(&mut self, dir: &str) -> Result<(StoredDir, LayerConfig)> {
+        let stored = self.store_dir(dir)?;
+        let config = parse_json(&self.reader.read(&stored.config_digest)?, "layer configuration")?;
+        Ok((stored, config))
     }
 
     fn store_dir(&mut self, dir: &str) -> Result<StoredDir> {
         if let Some(stored) = self.dirs.get(dir) {
             return Ok(stored.clone());
         }
+
         let (config_digest, _) = self.contents.store_file(self.inner, &format!("{dir}/json"))?;
         let (digest, size) = self.contents.store_file(self.inner, &format!("{dir}/layer.tar"))?;
+
         let (diff_id, compression) = match self.layer_cache.get(&digest) {
             Some(cached) => cached.clone(),
             None => inspect_layer(self.inner, &digest)?,
         };
         self.layer_cache.insert(digest.clone(), (diff_id.clone(), compression));
+
         let layer = Descriptor::new(compression.layer_media_type(), digest, size);
         let stored = StoredDir { config_digest, layer, diff_id };
         self.dirs.insert(dir.to_owned(), stored.clone());

@@ -22,15 +22,16 @@ pub(super) fn check_platform(config: &ConfigFile) -> Result<()> {
     let variant = config.variant.as_deref().unwrap_or_default();
     let names =
         [("os", &*config.os), ("architecture", &*config.architecture), ("variant", variant)];
-    match names.iter().find(|(_, name)| name.len() > MAX_PLATFORM_LEN) {
-        None => Ok(()),
-        Some((field, name)) => {
-            let length = name.len();
+
+    for (field, name) in names {
+        let length = name.len();
+        if length > MAX_PLATFORM_LEN {
             let message =
                 format!("{field} is too long: {length} bytes (maximum {MAX_PLATFORM_LEN})");
-            Err(ImageError::Invalid(message))
+            return Err(ImageError::Invalid(message));
         }
     }
+    Ok(())
 }
 
 /// Validates the config against the limits. The error identifies the offending field.
@@ -51,6 +52,7 @@ pub(super) fn check_config(config: &ImageConfig) -> Result<()> {
         ("Labels", config.labels.keys().collect(), MAX_FIELD_LEN),
         ("Labels", config.labels.values().collect(), MAX_LABEL_LEN),
     ];
+
     for (field, values, limit) in fields {
         if values.iter().any(|value| value.contains('\0')) {
             return Err(ImageError::Invalid(format!("{field} contains a NUL byte")));
@@ -61,6 +63,7 @@ pub(super) fn check_config(config: &ImageConfig) -> Result<()> {
             return Err(ImageError::Invalid(message));
         }
     }
+
     if let Some(unnamed) = config.env.iter().find(|variable| variable.starts_with('=')) {
         let message = format!("Env entry \"{}\" has an empty name", excerpt(unnamed));
         return Err(ImageError::Invalid(message));
@@ -72,12 +75,13 @@ pub(super) fn check_config(config: &ImageConfig) -> Result<()> {
         );
         return Err(ImageError::Invalid(message));
     }
-    match config.volumes.len() {
-        0..=MAX_VOLUMES => Ok(()),
-        count => {
-            Err(ImageError::Invalid(format!("too many volumes: {count} (maximum {MAX_VOLUMES})")))
-        }
+
+    let count = config.volumes.len();
+    if count > MAX_VOLUMES {
+        let message = format!("too many volumes: {count} (maximum {MAX_VOLUMES})");
+        return Err(ImageError::Invalid(message));
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -3,58 +3,78 @@
 use super::ImageConfig;
 use super::limits::MAX_VARIABLES;
 
+/// The environment of an image has more variables than the limit allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("too many environment variables (maximum {MAX_VARIABLES})")]
+pub struct TooManyVariables;
+
 impl ImageConfig {
     /// Fills unset fields from `base`. Setting an entrypoint discards the base command.
     pub fn with_defaults(mut self, base: Self) -> Self {
-        let or_base = |value: String, base: String| if value.is_empty() { base } else { value };
         if self.entrypoint.is_empty() {
-            self.cmd = if self.cmd.is_empty() { base.cmd } else { self.cmd };
             self.entrypoint = base.entrypoint;
+            if self.cmd.is_empty() {
+                self.cmd = base.cmd;
+            }
         }
+
         self.inherit_env(base.env);
-        let labels = std::mem::replace(&mut self.labels, base.labels);
-        self.labels.extend(labels);
+        for (key, value) in base.labels {
+            self.labels.entry(key).or_insert(value);
+        }
         self.exposed_ports.extend(base.exposed_ports);
         self.volumes.extend(base.volumes);
-        self.user = or_base(self.user, base.user);
-        self.working_dir = or_base(self.working_dir, base.working_dir);
-        self.stop_signal = or_base(self.stop_signal, base.stop_signal);
+
+        if self.user.is_empty() {
+            self.user = base.user;
+        }
+        if self.working_dir.is_empty() {
+            self.working_dir = base.working_dir;
+        }
+        if self.stop_signal.is_empty() {
+            self.stop_signal = base.stop_signal;
+        }
         self.healthcheck = self.healthcheck.or(base.healthcheck);
         if self.shell.is_empty() {
             self.shell = base.shell;
         }
+
         self
     }
 
     /// Sets an environment variable from `NAME=value`, or removes it if only a name is specified. Fails if the result
     /// exceeds the variable limit.
-    pub fn set_env_var(&mut self, variable: String) -> Result<(), String> {
+    pub fn set_env_var(&mut self, variable: String) -> Result<(), TooManyVariables> {
         self.apply_env_entry(variable);
-        match self.env.len() {
-            0..=MAX_VARIABLES => Ok(()),
-            _ => Err(format!("too many environment variables (maximum {MAX_VARIABLES})")),
-        }
+        if self.env.len() > MAX_VARIABLES { Err(TooManyVariables) } else { Ok(()) }
     }
 
     /// Appends the variables of `base` that this configuration neither sets nor removes.
     fn inherit_env(&mut self, mut base: Vec<String>) {
         for variable in std::mem::take(&mut self.env) {
-            base.retain(|inherited| inherited.split('=').next() != variable.split('=').next());
+            base.retain(|inherited| variable_name(inherited) != variable_name(&variable));
             self.apply_env_entry(variable);
         }
         self.env.extend(base);
     }
 
     fn apply_env_entry(&mut self, variable: String) {
-        let name = variable.split('=').next();
-        let index = self.env.iter().position(|existing| existing.split('=').next() == name);
-        match (index, variable.contains('=')) {
-            (Some(index), true) => self.env[index] = variable,
-            (Some(index), false) => drop(self.env.remove(index)),
-            (None, true) => self.env.push(variable),
-            (None, false) => {}
+        let name = variable_name(&variable);
+        let index = self.env.iter().position(|existing| variable_name(existing) == name);
+        let has_value = variable.contains('=');
+
+        match index {
+            Some(index) if has_value => self.env[index] = variable,
+            Some(index) => drop(self.env.remove(index)),
+            None if has_value => self.env.push(variable),
+            None => {}
         }
     }
+}
+
+/// Returns the name in `NAME=value` or `NAME`.
+fn variable_name(variable: &str) -> &str {
+    variable.split_once('=').map_or(variable, |(name, _)| name)
 }
 
 #[cfg(test)]

@@ -2,30 +2,42 @@
 
 use super::{Empty, ImageConfig};
 
+/// The text is neither a port nor a port range.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid containerPort: {text}: expected a value such as 80, 53/udp or 8000-8010")]
+pub struct InvalidPort {
+    text: String,
+}
+
 impl ImageConfig {
     /// Exposes a port or port range: `80`, `53/udp` or `8000-8010/tcp`. As in Docker, a host address and host port
     /// before it are ignored.
-    pub fn expose(&mut self, port: &str) -> Result<(), String> {
-        self.exposed_ports.extend(parse_ports(port)?.map(|port| (port, Empty {})));
+    pub fn expose(&mut self, port: &str) -> Result<(), InvalidPort> {
+        let keys = parse_ports(port).ok_or_else(|| InvalidPort { text: port.to_owned() })?;
+        self.exposed_ports.extend(keys.map(|key| (key, Empty {})));
         Ok(())
     }
 }
 
-/// Expands a port or port range into `port/protocol` keys.
-fn parse_ports(text: &str) -> Result<impl Iterator<Item = String>, String> {
-    let invalid = || {
-        format!("invalid containerPort: {text}: expected a value such as 80, 53/udp or 8000-8010")
-    };
+/// Expands a port or port range into `port/protocol` keys. Returns `None` if `text` is invalid.
+fn parse_ports(text: &str) -> Option<impl Iterator<Item = String>> {
     let container_port = text.rsplit(':').next().unwrap_or(text);
     let (range, protocol) = container_port.split_once('/').unwrap_or((container_port, ""));
+
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let parse_port = |text: &str| text.parse::<u16>().map_err(|_| invalid());
-    let (first, last) = (parse_port(first)?, parse_port(last)?);
-    let protocol = if protocol.is_empty() { "tcp" } else { protocol }.to_ascii_lowercase();
-    if first > last || !["tcp", "udp", "sctp"].contains(&protocol.as_str()) {
-        return Err(invalid());
+    let first: u16 = first.parse().ok()?;
+    let last: u16 = last.parse().ok()?;
+    if first > last {
+        return None;
     }
-    Ok((first..=last).map(move |port| format!("{port}/{protocol}")))
+
+    let protocol = match protocol.to_ascii_lowercase().as_str() {
+        "" | "tcp" => "tcp",
+        "udp" => "udp",
+        "sctp" => "sctp",
+        _ => return None,
+    };
+    Some((first..=last).map(move |port| format!("{port}/{protocol}")))
 }
 
 #[cfg(test)]

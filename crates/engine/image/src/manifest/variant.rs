@@ -21,7 +21,8 @@ impl Platform {
 
     /// Returns the level of this variant, if a CPU of the `target` variant implements it.
     pub(super) fn level_within(&self, target: &Self) -> Option<Level> {
-        self.level().filter(|level| Some(*level) <= target.level())
+        let level = self.level()?;
+        (level <= target.level()?).then_some(level)
     }
 
     /// Returns the instruction set level. A missing variant is the default of the architecture.
@@ -34,6 +35,7 @@ impl Platform {
                 _ => None,
             };
         };
+
         let version = variant.strip_prefix('v').unwrap_or(variant);
         let (major, minor) = version.split_once('.').unwrap_or((version, "0"));
         Some((major.parse().ok()?, minor.parse().ok()?))

@@ -48,6 +48,7 @@ impl Download<'_> {
                 limit: MAX_BLOB_SIZE,
             });
         }
+
         let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
         loop {
             let initial_length = self.partial_length().await;
@@ -62,9 +63,11 @@ impl Download<'_> {
                 }
                 Err(error) if !is_transient(&error) => return Err(error),
                 Err(error) => {
+                    // Only attempts without progress count towards the limit.
                     if self.partial_length().await > initial_length + MIN_PROGRESS_BYTES {
                         backoff = BACKOFF.delays().take(MAX_RETRIES);
                     }
+
                     let Some(delay) = retry::apply_retry_after(&error, backoff.next()) else {
                         return Err(error);
                     };
@@ -77,10 +80,13 @@ impl Download<'_> {
 
     /// Makes one download attempt, resuming from the partial file.
     async fn attempt(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
-        let (path, limit, context, lock) =
-            (self.partial_path.clone(), self.blob.size, self.error_context(), self.lock.clone());
+        let path = self.partial_path.clone();
+        let limit = self.blob.size;
+        let context = self.error_context();
+        let lock = self.lock.clone();
         let mut partial =
             spawn_blocking(move || PartialFile::open(&path, limit, context, lock)).await??;
+
         if partial.length < self.blob.size {
             let stream = self.registry.open_blob(self.blob, partial.length).await?;
             if !stream.resumed && partial.length > 0 {
@@ -88,7 +94,10 @@ impl Download<'_> {
             }
             partial = self.receive(stream, partial, on_bytes).await?;
         }
-        let (subject, blob, target) = (self.subject(), self.blob.clone(), self.blob_path.clone());
+
+        let subject = self.subject();
+        let blob = self.blob.clone();
+        let target = self.blob_path.clone();
         spawn_blocking(move || partial.finish(&subject, &blob, &target)).await?
     }
 
@@ -107,19 +116,20 @@ impl Download<'_> {
             self.forward_chunks(stream, length, sender, on_bytes)
         );
         let partial = write_result??;
-        if let Err(ImageError::LimitExceeded { .. }) = receive_result {
-            fs::remove_file(&self.partial_path).await.context(|| self.error_context())?;
-        }
-        // A connection error is irrelevant if all bytes arrived. The digest is verified later.
-        if partial.length < self.blob.size {
-            let closed_early = || {
-                self.registry_error("connection closed before the download completed".to_owned())
-            };
-            return receive_result.and_then(|()| Err(closed_early()));
-        }
+
         match receive_result {
-            Err(error @ ImageError::LimitExceeded { .. }) => Err(error),
-            _ => Ok(partial),
+            // The registry sent more than the blob's size, so the data is not worth resuming.
+            Err(error @ ImageError::LimitExceeded { .. }) => {
+                fs::remove_file(&self.partial_path).await.context(|| self.error_context())?;
+                Err(error)
+            }
+            // A connection error is irrelevant if all bytes arrived. The digest is verified later.
+            _ if partial.length >= self.blob.size => Ok(partial),
+            Err(error) => Err(error),
+            Ok(()) => {
+                let reason = "connection closed before the download completed".to_owned();
+                Err(self.registry.error(reason))
+            }
         }
     }
 
@@ -132,14 +142,13 @@ impl Download<'_> {
         on_bytes: &(impl Fn(u64) + Send + Sync),
     ) -> Result<()> {
         let mut reported_length = length;
-        let mut window_start = (length, Instant::now());
+        let mut window_start = Instant::now();
+        let mut length_at_window_start = length;
         on_bytes(reported_length);
-        loop {
-            let bytes = match stream.next().await {
-                Ok(None) => return Ok(()),
-                Err(reason) => return Err(self.registry_error(reason)),
-                Ok(Some(bytes)) => bytes,
-            };
+
+        while let Some(bytes) =
+            stream.next().await.map_err(|error| self.registry.error(error.to_string()))?
+        {
             length += bytes.len() as u64;
             if length > self.blob.size {
                 return Err(ImageError::LimitExceeded {
@@ -147,23 +156,29 @@ impl Download<'_> {
                     limit: self.blob.size,
                 });
             }
+
             if sender.send(bytes).await.is_err() {
                 // The writer reports its own error.
                 return Ok(());
             }
+
             if length - reported_length >= REPORT_INTERVAL_BYTES || length == self.blob.size {
                 reported_length = length;
                 on_bytes(reported_length);
             }
-            if window_start.1.elapsed() >= PROGRESS_WINDOW {
-                if length < window_start.0 + MIN_PROGRESS_BYTES {
+
+            if window_start.elapsed() >= PROGRESS_WINDOW {
+                if length < length_at_window_start + MIN_PROGRESS_BYTES {
                     let reason =
                         format!("transfer rate is below {MIN_PROGRESS_BYTES} bytes per minute");
-                    return Err(self.registry_error(reason));
+                    return Err(self.registry.error(reason));
                 }
-                window_start = (length, Instant::now());
+                window_start = Instant::now();
+                length_at_window_start = length;
             }
         }
+
+        Ok(())
     }
 
     async fn partial_length(&self) -> u64 {
@@ -176,12 +191,6 @@ impl Download<'_> {
 
     fn error_context(&self) -> String {
         format!("store {}", self.subject())
-    }
-
-    fn registry_error(&self, reason: String) -> ImageError {
-        let reference = self.registry.reference();
-        let (registry, reference) = (reference.registry.clone(), reference.familiar());
-        ImageError::Registry { registry, reference, reason }
     }
 }
 

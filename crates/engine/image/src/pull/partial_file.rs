@@ -40,7 +40,10 @@ impl PartialFile {
         let mut options = OpenOptions::new();
         options.create(true).read(true).append(true).mode(0o600);
         let mut file = options.open(path).context(|| context.clone())?;
-        let (mut hasher, mut length, mut chunk) = (Hasher::new(), 0, vec![0; CHUNK_SIZE]);
+
+        let mut hasher = Hasher::new();
+        let mut length = 0;
+        let mut chunk = vec![0; CHUNK_SIZE];
         loop {
             let count = match file.read(&mut chunk) {
                 Ok(0) => break,
@@ -49,19 +52,23 @@ impl PartialFile {
             };
             hasher.update(&chunk[..count]);
             length += count as u64;
+
             if length > limit {
                 file.set_len(0).context(|| context.clone())?;
-                (hasher, length) = (Hasher::new(), 0);
+                hasher = Hasher::new();
+                length = 0;
                 break;
             }
         }
+
         Ok(Self { path: path.to_owned(), file, hasher, length, context, _lock: lock })
     }
 
     /// Truncates the file and resets the hash.
     pub(super) fn clear(&mut self) -> Result<()> {
         self.file.set_len(0).context(|| self.context.clone())?;
-        (self.hasher, self.length) = (Hasher::new(), 0);
+        self.hasher = Hasher::new();
+        self.length = 0;
         Ok(())
     }
 
@@ -85,6 +92,7 @@ impl PartialFile {
             std::fs::remove_file(&self.path).context(context)?;
             return Err(error);
         }
+
         std::fs::rename(&self.path, target).context(context)?;
         target.parent().map_or(Ok(()), sync_dir)
     }

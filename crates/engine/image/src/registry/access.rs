@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use super::mirror::Mirror;
 use super::tls_error::TlsHints;
 use super::trusted::{TrustedRegistries, TrustedRegistry};
-use super::{DOCKER_HUB, RegistryAuth};
+use super::{DOCKER_HUB, DOCKER_HUB_API, RegistryAuth};
 use crate::Restriction;
 use crate::error::{ImageError, IoContext, Result};
 
@@ -66,15 +66,24 @@ pub enum InsecureRegistry {
     Network(IpNet),
 }
 
-impl FromStr for InsecureRegistry {
-    type Err = String;
+/// The text is neither a host nor a network.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")]
+pub struct InvalidInsecureRegistry {
+    text: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let network = text.parse().map(Self::Network).ok();
-        let host = || is_valid_host(text).then(|| Self::Host(text.to_owned()));
-        network.or_else(host).ok_or_else(|| {
-            format!("expected HOST[:PORT] or a network such as 10.0.0.0/8, got \"{text}\"")
-        })
+impl FromStr for InsecureRegistry {
+    type Err = InvalidInsecureRegistry;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Ok(network) = text.parse() {
+            Ok(Self::Network(network))
+        } else if is_valid_host(text) {
+            Ok(Self::Host(text.to_owned()))
+        } else {
+            Err(InvalidInsecureRegistry { text: text.to_owned() })
+        }
     }
 }
 
@@ -106,7 +115,7 @@ impl Route {
     pub(super) fn url(&self, registry: &str) -> String {
         let scheme = if self.plain_http { "http" } else { "https" };
         let host = self.host(registry);
-        let host = if host == DOCKER_HUB.0 { DOCKER_HUB.1 } else { host };
+        let host = if host == DOCKER_HUB { DOCKER_HUB_API } else { host };
         format!("{scheme}://{host}/v2/")
     }
 
@@ -147,10 +156,13 @@ impl RegistryAccess {
         if let Some(trusted) = self.trusted.find(registry) {
             return Ok(Route::trusted(trusted));
         }
+
         let route = Route { plain_http: false, tls: self.load_tls(registry).await?, address: None };
         if !route.tls.skip_verify {
             return Ok(route);
         }
+
+        // An insecure registry uses TLS without verification if it can, and plain HTTP otherwise.
         let client = route.build_client(registry, response_timeout).map_err(|error| {
             ImageError::Registry {
                 registry: registry.to_owned(),
@@ -178,14 +190,22 @@ impl RegistryAccess {
 
     /// Returns whether two hosts name the same registry. The cluster registry has several names.
     pub fn is_same_registry(&self, first: &str, second: &str) -> bool {
-        let address = |host| self.trusted.find(host).map(|registry| registry.address);
-        first.eq_ignore_ascii_case(second)
-            || address(first).is_some_and(|first| Some(first) == address(second))
+        if first.eq_ignore_ascii_case(second) {
+            return true;
+        }
+
+        match (self.trusted.find(first), self.trusted.find(second)) {
+            (Some(first), Some(second)) => first.address == second.address,
+            _ => false,
+        }
     }
 
     /// Returns the default credentials for requests that do not supply any.
     pub(crate) fn default_credentials(&self, registry: &str) -> Option<RegistryAuth> {
-        self.trusted.find(registry)?.auth.filter(|_| self.use_node_credentials)
+        if !self.use_node_credentials {
+            return None;
+        }
+        self.trusted.find(registry)?.auth
     }
 
     /// Returns the troubleshooting hints for TLS failures on this route.
@@ -204,6 +224,7 @@ impl RegistryAccess {
             "localhost" => Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
             _ => host.parse().ok(),
         };
+
         self.insecure.iter().any(|entry| match entry {
             InsecureRegistry::Host(name) => name == registry,
             InsecureRegistry::Network(network) => address.is_some_and(|ip| network.contains(&ip)),
@@ -216,17 +237,15 @@ impl RegistryAccess {
         let dirs: Vec<PathBuf> =
             self.certificate_dirs.iter().map(|dir| dir.join(registry)).collect();
         let use_node_credentials = self.use_node_credentials;
+
         spawn_blocking(move || {
             for dir in dirs {
                 for path in list_files(&dir)? {
-                    let read = |path: &Path| {
-                        std::fs::read(path).context(|| format!("read {}", path.display()))
-                    };
                     match path.extension().and_then(OsStr::to_str) {
-                        Some("crt") => tls.trusted.push(read(&path)?),
+                        Some("crt") => tls.trusted.push(read_file(&path)?),
                         Some("cert") if use_node_credentials => {
-                            let key = read(&path.with_extension("key"))?;
-                            tls.identity = Some(Identity { certificate: read(&path)?, key });
+                            let key = read_file(&path.with_extension("key"))?;
+                            tls.identity = Some(Identity { certificate: read_file(&path)?, key });
                         }
                         _ => {}
                     }
@@ -238,6 +257,9 @@ impl RegistryAccess {
     }
 }
 
+fn read_file(path: &Path) -> Result<Vec<u8>> {
+    std::fs::read(path).context(|| format!("read {}", path.display()))
+}
 /// Lists a directory. Returns an empty list if the directory does not exist.
 fn list_files(dir: &Path) -> Result<Vec<PathBuf>> {
     let context = || format!("read registry certificates in {}", dir.display());
@@ -270,7 +292,7 @@ mod tests {
         assert!(access.is_insecure("10.9.8.7:5000") && access.is_insecure("r.example:5000"));
         assert!(!access.is_insecure("r.example") && !access.is_insecure("localhost:5000"));
         for invalid in ["", "http://r.example", "10.0.0.0/33", "a b"] {
-            let error = invalid.parse::<InsecureRegistry>().unwrap_err();
+            let error = invalid.parse::<InsecureRegistry>().unwrap_err().to_string();
             assert!(error.contains("HOST[:PORT]"), "{error}");
         }
     }

@@ -33,10 +33,12 @@ impl RegistryAuth {
     /// nor a username is set.
     pub fn new(user: &str, password: &str, identity_token: &str) -> Option<Self> {
         if !identity_token.is_empty() {
-            return Some(Self::Identity(identity_token.to_owned()));
+            Some(Self::Identity(identity_token.to_owned()))
+        } else if !user.is_empty() {
+            Some(Self::Basic { user: user.to_owned(), password: password.to_owned() })
+        } else {
+            None
         }
-        let (user, password) = (user.to_owned(), password.to_owned());
-        (!user.is_empty()).then_some(Self::Basic { user, password })
     }
 }
 
@@ -50,14 +52,45 @@ impl fmt::Debug for RegistryAuth {
 }
 
 /// Authentication failure.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum AuthError {
-    /// The registry requires credentials or rejected the supplied credentials.
-    Denied(String),
-    /// Authentication could not be completed.
-    Failed(String),
+    #[error("username and password required")]
+    PasswordRequired,
+    #[error("registry does not accept identity tokens")]
+    IdentityTokenNotAccepted,
+    /// The token service does not issue anonymous tokens.
+    #[error("authentication required")]
+    AuthenticationRequired,
+    #[error("invalid username or password")]
+    InvalidCredentials,
+    #[error("registry sent no supported authentication challenge")]
+    NoSupportedChallenge,
+    #[error("invalid token service URL: {0}")]
+    InvalidRealm(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("unexpected status {}", .0.as_u16())]
+    UnexpectedStatus(StatusCode),
+    #[error("token response exceeds {limit} bytes")]
+    ResponseTooLarge { limit: u64 },
+    #[error("token response does not contain a token")]
+    MissingToken,
+    #[error("token contains invalid header characters")]
+    InvalidToken,
     /// The HTTP request failed.
+    #[error(transparent)]
     Transport(HttpError),
+}
+
+impl AuthError {
+    /// Returns whether the registry requires credentials or rejected the supplied credentials.
+    pub fn is_denied(&self) -> bool {
+        matches!(
+            self,
+            Self::PasswordRequired
+                | Self::IdentityTokenNotAccepted
+                | Self::AuthenticationRequired
+                | Self::InvalidCredentials
+        )
+    }
 }
 
 /// Authentication scheme required by a registry.
@@ -80,8 +113,10 @@ pub async fn verify_credentials(
     if !response.is_challenge() {
         return check_status(response).map(drop);
     }
+
     let header = authorize(http, response.headers(), Some(auth), "").await?;
-    check_status(send(http.get(url).header(AUTHORIZATION, header)).await?).map(drop)
+    let response = send(http.get(url).header(AUTHORIZATION, header)).await?;
+    check_status(response).map(drop)
 }
 
 /// Handles the challenge in the registry's response `headers`. Returns an `Authorization` header that grants `scope`.
@@ -91,51 +126,48 @@ pub async fn authorize(
     auth: Option<&RegistryAuth>,
     scope: &str,
 ) -> Result<HeaderValue, AuthError> {
-    let mut challenges = headers.get_all(WWW_AUTHENTICATE).iter();
-    let value = match (challenges.find_map(|header| parse_challenge(header.to_str().ok()?)), auth) {
-        (Some(Challenge::Token { realm, service }), auth) => {
+    let challenge = headers
+        .get_all(WWW_AUTHENTICATE)
+        .iter()
+        .find_map(|header| parse_challenge(header.to_str().ok()?))
+        .ok_or(AuthError::NoSupportedChallenge)?;
+
+    let value = match challenge {
+        Challenge::Token { realm, service } => {
             let response = request_token(http, auth, &realm, &service, scope).await?;
             format!("Bearer {}", read_token(response).await?)
         }
-        (Some(Challenge::Basic), Some(RegistryAuth::Basic { user, password })) => {
-            basic_authorization(user, password)
-        }
-        (Some(Challenge::Basic), Some(RegistryAuth::Identity(_))) => {
-            return Err(AuthError::Denied("registry does not accept identity tokens".to_owned()));
-        }
-        (Some(Challenge::Basic), None) => {
-            return Err(AuthError::Denied("username and password required".to_owned()));
-        }
-        (None, _) => {
-            return Err(AuthError::Failed(
-                "registry sent no supported authentication challenge".to_owned(),
-            ));
-        }
+        Challenge::Basic => match auth {
+            Some(RegistryAuth::Basic { user, password }) => basic_authorization(user, password),
+            Some(RegistryAuth::Identity(_)) => return Err(AuthError::IdentityTokenNotAccepted),
+            None => return Err(AuthError::PasswordRequired),
+        },
     };
-    let header = HeaderValue::from_str(&value);
-    let mut header = header
-        .map_err(|_| AuthError::Failed("token contains invalid header characters".to_owned()))?;
+
+    let mut header = HeaderValue::from_str(&value).map_err(|_| AuthError::InvalidToken)?;
     header.set_sensitive(true);
     Ok(header)
 }
 
 /// Parses the first supported challenge in a `WWW-Authenticate` header.
 fn parse_challenge(header: &str) -> Option<Challenge> {
-    let challenges = http_auth::parse_challenges(header).ok()?;
-    challenges.into_iter().find_map(|challenge| {
-        let parameter = |name: &str| {
-            let mut params = challenge.params.iter();
-            params.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, v)| v.to_unescaped())
-        };
-        match challenge.scheme.to_ascii_lowercase().as_str() {
-            "basic" => Some(Challenge::Basic),
-            "bearer" => Some(Challenge::Token {
-                realm: parameter("realm")?,
-                service: parameter("service").unwrap_or_default(),
-            }),
-            _ => None,
+    for challenge in http_auth::parse_challenges(header).ok()? {
+        if challenge.scheme.eq_ignore_ascii_case("basic") {
+            return Some(Challenge::Basic);
         }
-    })
+        if challenge.scheme.eq_ignore_ascii_case("bearer")
+            && let Some(realm) = challenge_parameter(&challenge, "realm")
+        {
+            let service = challenge_parameter(&challenge, "service").unwrap_or_default();
+            return Some(Challenge::Token { realm, service });
+        }
+    }
+    None
+}
+
+fn challenge_parameter(challenge: &http_auth::ChallengeRef<'_>, name: &str) -> Option<String> {
+    let (_, value) = challenge.params.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
+    Some(value.to_unescaped())
 }
 
 fn basic_authorization(user: &str, password: &str) -> String {
@@ -158,7 +190,8 @@ async fn request_token(
         parameters.extend([("grant_type", "refresh_token"), ("refresh_token", token)]);
     }
     let mut url = Url::parse_with_params(realm, &parameters)
-        .map_err(|error| AuthError::Failed(format!("invalid token service URL: {error}")))?;
+        .map_err(|error| AuthError::InvalidRealm(error.into()))?;
+
     let request = match auth {
         None => http.get(url),
         Some(RegistryAuth::Basic { user, password }) => {
@@ -174,11 +207,12 @@ async fn request_token(
                 .delegate_credentials()
         }
     };
-    match (check_status(send(request).await?), auth) {
-        (Err(AuthError::Denied(_)), None) => {
-            Err(AuthError::Denied("authentication required".to_owned()))
+
+    match check_status(send(request).await?) {
+        Err(AuthError::InvalidCredentials) if auth.is_none() => {
+            Err(AuthError::AuthenticationRequired)
         }
-        (result, _) => result,
+        result => result,
     }
 }
 
@@ -190,22 +224,18 @@ async fn send(request: Request) -> Result<Response, AuthError> {
 fn check_status(response: Response) -> Result<Response, AuthError> {
     match response.status() {
         status if status.is_success() => Ok(response),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Err(AuthError::Denied("invalid username or password".to_owned()))
-        }
-        status => Err(AuthError::Failed(format!("unexpected status {}", status.as_u16()))),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(AuthError::InvalidCredentials),
+        status => Err(AuthError::UnexpectedStatus(status)),
     }
 }
 
 async fn read_token(response: Response) -> Result<String, AuthError> {
     let body = response.bytes(MAX_TOKEN_RESPONSE_BYTES).await.map_err(|error| match error {
-        HttpError::TooLarge { limit } => {
-            AuthError::Failed(format!("token response exceeds {limit} bytes"))
-        }
+        HttpError::TooLarge { limit } => AuthError::ResponseTooLarge { limit },
         error => AuthError::Transport(error),
     })?;
+
     let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let token = json["access_token"].as_str().or(json["token"].as_str());
-    let missing = || AuthError::Failed("token response does not contain a token".to_owned());
-    token.map(str::to_owned).ok_or_else(missing)
+    token.map(str::to_owned).ok_or(AuthError::MissingToken)
 }

@@ -24,24 +24,38 @@ impl Mirror {
     }
 }
 
+/// The text does not describe a [`Mirror`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMirror {
+    /// Omits the text, which contains a password.
+    #[error("expected [REGISTRY=]https://HOST[:PORT] without credentials")]
+    HasCredentials,
+    #[error("expected [REGISTRY=]https://HOST[:PORT], got \"{text}\"")]
+    Malformed { text: String },
+}
+
 impl FromStr for Mirror {
-    type Err = String;
+    type Err = InvalidMirror;
 
     /// Parses `https://HOST[:PORT]`, which mirrors Docker Hub, or `REGISTRY=https://HOST[:PORT]`.
-    fn from_str(text: &str) -> Result<Self, String> {
-        // The error omits the value, which contains a password.
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.contains('@') {
-            return Err("expected [REGISTRY=]https://HOST[:PORT] without credentials".to_owned());
+            return Err(InvalidMirror::HasCredentials);
         }
-        let (registry, url) = text.split_once('=').unwrap_or((DOCKER_HUB.0, text));
+
+        let (registry, url) = text.split_once('=').unwrap_or((DOCKER_HUB, text));
         let (scheme, host) = url.split_once("://").unwrap_or_default();
         let host = host.trim_end_matches('/');
         if !["http", "https"].contains(&scheme) || !is_valid_host(host) || !is_valid_host(registry)
         {
-            return Err(format!("expected [REGISTRY=]https://HOST[:PORT], got \"{text}\""));
+            return Err(InvalidMirror::Malformed { text: text.to_owned() });
         }
-        let (registry, host) = (registry.to_owned(), host.to_owned());
-        Ok(Self { registry, host, plain_http: scheme == "http" })
+
+        Ok(Self {
+            registry: registry.to_owned(),
+            host: host.to_owned(),
+            plain_http: scheme == "http",
+        })
     }
 }
 
@@ -60,7 +74,10 @@ mod tests {
         let other = mirror("ghcr.io=http://10.0.0.1").unwrap();
         assert!(other.plain_http && other.registry == "ghcr.io");
         for invalid in ["mirror.example", "ftp://a", "https://a/b", "=https://a"] {
-            assert!(mirror(invalid).unwrap_err().contains("expected [REGISTRY=]"), "{invalid}");
+            assert!(
+                mirror(invalid).unwrap_err().to_string().contains("expected [REGISTRY=]"),
+                "{invalid}"
+            );
         }
     }
 }

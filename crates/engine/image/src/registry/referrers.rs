@@ -40,19 +40,25 @@ impl Registry {
             subject: format!("the list of referrers of {digest}"),
             limit,
         };
-        let (mut referrers, mut query, mut remaining) = (Vec::new(), String::new(), MAX_JSON_SIZE);
+
+        let mut referrers = Vec::new();
+        let mut query = String::new();
+        let mut remaining = MAX_JSON_SIZE;
         for _ in 0..MAX_PAGES {
             let request = self.http.get(format!("{}/referrers/{digest}{query}", self.url));
             let request = request.header(ACCEPT, OCI_INDEX).timeout(self.request_timeout);
             let response = self.send(request).await?;
             let next = next_query(response.url(), response.headers());
+
             let body = self.read_body(response, remaining).await?;
             let body = body.ok_or_else(|| over_limit(MAX_JSON_SIZE))?;
             remaining -= body.len() as u64;
             referrers.extend(parse_json::<Page>(&body, "list of referrers")?.manifests);
+
             let Some(next) = next else { return Ok(referrers) };
             query = format!("?{next}");
         }
+
         Err(over_limit(MAX_PAGES as u64))
     }
 }
@@ -61,7 +67,9 @@ impl Registry {
 fn next_query(url: &Url, headers: &HeaderMap) -> Option<String> {
     let links = headers.get(LINK)?.to_str().ok()?;
     let link = links.split(',').find(|link| link.replace('"', "").contains("rel=next"))?;
-    let (target, _) = link.split_once('<')?.1.split_once('>')?;
+
+    let (_, after_bracket) = link.split_once('<')?;
+    let (target, _) = after_bracket.split_once('>')?;
     url.join(target).ok()?.query().map(str::to_owned)
 }
 

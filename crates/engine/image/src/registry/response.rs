@@ -18,12 +18,15 @@ pub async fn read_error(response: Response) -> RegistryError {
     let bytes = response.bytes(MAX_ERROR_BYTES).await.unwrap_or_default();
     let document: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();
     let first = &document["errors"][0];
-    let field = |name: &str| first[name].as_str().unwrap_or_default().to_owned();
-    let (code, message) = (field("code"), field("message"));
-    let description = match (message.is_empty(), code.is_empty()) {
-        (false, _) => message,
-        (true, false) => code.clone(),
-        (true, true) => "no error details provided".to_owned(),
+    let code = first["code"].as_str().unwrap_or_default().to_owned();
+    let message = first["message"].as_str().unwrap_or_default();
+
+    let description = if !message.is_empty() {
+        message.to_owned()
+    } else if !code.is_empty() {
+        code.clone()
+    } else {
+        "no error details provided".to_owned()
     };
     RegistryError { code, description }
 }

@@ -32,7 +32,10 @@ pub async fn while_busy<T, F: Future<Output = Result<T>>>(
 /// Extends a backoff delay to the one that the registry requested. Returns `None` if the request must not be retried.
 pub fn apply_retry_after(error: &ImageError, delay: Option<Duration>) -> Option<Duration> {
     let ImageError::Busy { retry_after: Some(requested), .. } = *error else { return delay };
-    (requested <= MAX_RETRY_AFTER).then_some(delay?.max(requested))
+    if requested > MAX_RETRY_AFTER {
+        return None;
+    }
+    Some(delay?.max(requested))
 }
 
 #[cfg(test)]

@@ -24,13 +24,17 @@ impl Registry {
         let tag = self.reference.tag.as_deref().unwrap_or("latest");
         let request = self.http.request(Method::HEAD, format!("{}/manifests/{tag}", self.url));
         let request = request.header(ACCEPT, MANIFEST_MEDIA_TYPES.join(", "));
-        let response = self.send(request.timeout(self.request_timeout)).await.ok();
-        let header = response.as_ref().and_then(|r| r.headers().get("docker-content-digest"));
-        match header.and_then(|value| value.to_str().ok()) {
-            Some(digest) if digest::hex_part(digest).is_ok() => Ok(digest.to_owned()),
-            // The header is optional, and only the response to a GET request explains an error.
-            _ => Ok(self.fetch_manifest(None).await?.1),
+        if let Ok(response) = self.send(request.timeout(self.request_timeout)).await
+            && let Some(header) = response.headers().get("docker-content-digest")
+            && let Ok(digest) = header.to_str()
+            && digest::hex_part(digest).is_ok()
+        {
+            return Ok(digest.to_owned());
         }
+
+        // The header is optional, and only the response to a GET request explains an error.
+        let (_, digest) = self.fetch_manifest(None).await?;
+        Ok(digest)
     }
 
     /// Returns all tags. The next page is requested by the last tag instead of by the URL in
@@ -40,24 +44,29 @@ impl Registry {
             subject: format!("the tag list of {}", self.reference.familiar_name()),
             limit: MAX_TAGS as u64,
         };
+
         let mut tags: Vec<String> = Vec::new();
         while tags.len() <= MAX_TAGS {
             let query = tags.last().map(|last| format!("?last={last}")).unwrap_or_default();
             let request = self.http.get(format!("{}/tags/list{query}", self.url));
             let response = self.send(request.timeout(self.request_timeout)).await?;
             let has_next_page = response.headers().contains_key(LINK);
+
             let body = self.read_body(response, MAX_JSON_SIZE).await?;
             let page: TagPage = parse_json(&body.ok_or_else(over_limit)?, "tag list")?;
             let page = page.tags.unwrap_or_default();
-            let is_last_page = page.is_empty() || !has_next_page;
             for tag in &page {
+                // A tag becomes part of the next URL and of image references, so it must be valid.
                 ImageRef::parse(&format!("{}:{tag}", self.reference.familiar_name()))?;
             }
+
+            let is_last_page = page.is_empty() || !has_next_page;
             tags.extend(page);
             if is_last_page && tags.len() <= MAX_TAGS {
                 return Ok(tags);
             }
         }
+
         Err(over_limit())
     }
 }

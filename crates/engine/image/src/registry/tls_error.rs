@@ -32,6 +32,7 @@ impl TlsHints {
         let HttpError::Tls { host, cause } = error else { return None };
         let host = excerpt(host);
         let insecure_hint = format!("start swarmd with --insecure-registry {}", self.registry);
+
         let problem = match cause {
             rustls::Error::InvalidCertificate(error) => describe_certificate_error(error),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
@@ -39,19 +40,25 @@ impl TlsHints {
             }
             _ => return None,
         };
-        let trust_hint = self.certificate_dir.as_ref().map(|dir| {
-            let (file, dir) = (dir.join("ca.crt"), dir.display());
-            let note = match self.certificate_count {
-                None => String::new(),
-                Some(0) => format!("no certificate was found in {dir}, so "),
-                Some(_) => format!("the certificates in {dir} do not match, so "),
-            };
-            format!("{note}add the certificate or its CA certificate to {}, or ", file.display())
-        });
-        let trust_hint = trust_hint.unwrap_or_default();
+
+        let trust_hint = self.trust_hint();
         Some(format!(
             "the certificate of {host} {problem}; on every node, {trust_hint}{insecure_hint}"
         ))
+    }
+
+    /// Returns the advice to install the certificate, ending in "or ". Empty if the node has no
+    /// certificate directory.
+    fn trust_hint(&self) -> String {
+        let Some(dir) = &self.certificate_dir else { return String::new() };
+        let note = match self.certificate_count {
+            None => String::new(),
+            Some(0) => format!("no certificate was found in {}, so ", dir.display()),
+            Some(_) => format!("the certificates in {} do not match, so ", dir.display()),
+        };
+
+        let file = dir.join("ca.crt");
+        format!("{note}add the certificate or its CA certificate to {}, or ", file.display())
     }
 }
 

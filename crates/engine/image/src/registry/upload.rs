@@ -31,6 +31,7 @@ impl Registry {
     ) -> Result<Self> {
         let mut registry = Self::for_pull(access, reference, auth, None).await?;
         registry.scope = format!("repository:{}:pull,push", reference.repository);
+
         let route = access.resolve_route(&reference.registry, super::READ_TIMEOUT).await?;
         registry.http = route
             .build_client(&reference.registry, UPLOAD_TIMEOUT)
@@ -74,12 +75,17 @@ impl Registry {
 
     /// Uploads the content of a blob in a single request, which all registries support.
     pub async fn upload(&self, digest: &str, content: Body, size: u64) -> Result<()> {
+        // Open an upload session.
         let request = self.http.post(format!("{}/blobs/uploads/", self.url));
         let response = self.send(request.timeout(self.request_timeout)).await?;
+
+        // Send the content.
         let location = self.upload_location(&response)?;
         let request = self.http.request(Method::PATCH, location).header(CONTENT_LENGTH, size);
         let request = request.header(CONTENT_TYPE, "application/octet-stream");
         let response = self.send(request.body(content)).await?;
+
+        // Close the session, which makes the registry verify the digest.
         let mut location = self.upload_location(&response)?;
         location.query_pairs_mut().append_pair("digest", digest);
         self.send(self.http.request(Method::PUT, location).header(CONTENT_LENGTH, 0))
@@ -104,8 +110,6 @@ impl Registry {
     fn upload_location(&self, response: &Response) -> Result<Url> {
         let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location = location.and_then(|location| response.url().join(location).ok());
-        location.ok_or_else(|| {
-            registry_error(&self.reference, "missing or invalid upload location".to_owned())
-        })
+        location.ok_or_else(|| self.error("missing or invalid upload location".to_owned()))
     }
 }

@@ -53,7 +53,9 @@ impl Repository {
         if let Some(referrers) = self.api_referrers(digest).await? {
             return Ok(referrers);
         }
-        Ok(referrers_index(self.manifest(&fallback_tag(digest)).await?)?.manifests)
+
+        let fallback = self.manifest(&fallback_tag(digest)).await?;
+        Ok(referrers_index(fallback)?.manifests)
     }
 
     /// Uploads a manifest that has a subject, and adds it to the fallback tag if the registry has no referrers API.
@@ -63,10 +65,12 @@ impl Repository {
             let digest = &manifest.descriptor.digest;
             return Err(ImageError::Invalid(format!("referrer {digest} has no subject")));
         };
+
         self.put_manifest(&manifest.descriptor.digest, manifest).await?;
         if self.api_referrers(&subject.digest).await?.is_some() {
             return Ok(());
         }
+
         let entry = Descriptor {
             artifact_type: artifact.artifact_type.or(Some(artifact.config.media_type)),
             annotations: artifact.annotations,
@@ -82,29 +86,36 @@ impl Repository {
             subject: format!("the {subject} of the artifacts that are attached to {digest}"),
             limit,
         };
+
         let referrers = self.referrers(digest).await?;
         if referrers.len() > MAX_REFERRERS {
             return Err(over_limit("number", MAX_REFERRERS as u64));
         }
+
         let mut names = TAG_SUFFIXES.map(|suffix| fallback_tag(digest) + suffix).to_vec();
         names.extend(referrers.into_iter().map(|referrer| referrer.digest));
         let mut results =
             stream::iter(names).map(|name| self.attachment(name)).buffered(MAX_CONCURRENT_REQUESTS);
-        let (mut attachments, mut size) = (Vec::new(), 0);
+
+        let mut attachments = Vec::new();
+        let mut size = 0;
         while let Some(result) = results.try_next().await? {
-            size += result.as_ref().map_or(0, |attachment| attachment.manifest.descriptor.size);
+            let Some(attachment) = result else { continue };
+            size += attachment.manifest.descriptor.size;
             if size > MAX_ATTACHMENT_BYTES {
                 return Err(over_limit("size", MAX_ATTACHMENT_BYTES));
             }
-            attachments.extend(result);
+            attachments.push(attachment);
         }
         Ok(attachments)
     }
 
+    /// Fetches an attachment by tag or digest. Returns `None` if it does not exist.
     async fn attachment(&self, name: String) -> Result<Option<Attachment>> {
-        let manifest = self.manifest(&name).await?;
-        let tag = Some(name).filter(|name| !name.contains(':'));
-        Ok(manifest.map(|manifest| Attachment { tag, manifest }))
+        let Some(manifest) = self.manifest(&name).await? else { return Ok(None) };
+        let is_digest = name.contains(':');
+        let tag = if is_digest { None } else { Some(name) };
+        Ok(Some(Attachment { tag, manifest }))
     }
 
     async fn api_referrers(&self, digest: &str) -> Result<Option<Vec<Descriptor>>> {
@@ -131,6 +142,7 @@ fn add_referrer(
     if index.manifests.iter().any(|existing| existing.digest == entry.digest) {
         return Ok(None);
     }
+
     index.media_type = Some(OCI_INDEX.to_owned());
     index.manifests.push(entry.clone());
     RemoteManifest::encode(&index).map(Some)

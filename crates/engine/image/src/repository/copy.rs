@@ -46,6 +46,7 @@ impl Repository {
         let mut copier =
             Copier { source: self, destination, visited: HashSet::new(), artifacts: 0 };
         copier.copy_tree(&image, 0).await?;
+
         if let Some(tag) = tag {
             destination.put_manifest(tag, &image).await?;
         }
@@ -74,6 +75,7 @@ impl Copier<'_> {
                 return Ok(());
             }
             self.check_limits(depth)?;
+
             match Document::parse(&manifest.content)? {
                 Document::Manifest(image) => self.copy_blobs(image.config, image.layers).await?,
                 Document::Index(index) => {
@@ -86,6 +88,7 @@ impl Copier<'_> {
                 }
             }
             self.destination.put_manifest(digest, manifest).await?;
+
             let attachments = self.source.attachments(digest).await?;
             for attachment in attachments {
                 self.copy_attachment(attachment, depth + 1).await?;
@@ -95,10 +98,12 @@ impl Copier<'_> {
     }
 
     fn check_limits(&self, depth: usize) -> Result<()> {
-        let (subject, limit) = match self.visited.len() {
-            count if count > MAX_MANIFESTS => ("the number of manifests", MAX_MANIFESTS),
-            _ if depth > MAX_DEPTH => ("the nesting of manifests", MAX_DEPTH),
-            _ => return Ok(()),
+        let (subject, limit) = if self.visited.len() > MAX_MANIFESTS {
+            ("the number of manifests", MAX_MANIFESTS)
+        } else if depth > MAX_DEPTH {
+            ("the nesting of manifests", MAX_DEPTH)
+        } else {
+            return Ok(());
         };
         Err(ImageError::LimitExceeded { subject: subject.to_owned(), limit: limit as u64 })
     }
@@ -115,12 +120,15 @@ impl Copier<'_> {
     async fn copy_attachment(&mut self, attachment: Attachment, depth: usize) -> Result<()> {
         let Attachment { tag, manifest } = attachment;
         self.artifacts += 1;
+
         let Some(tag) = tag else {
             self.copy_tree(&manifest, depth).await?;
             return self.destination.put_referrer(&manifest).await;
         };
+
         let Artifact { config, layers, .. } = manifest.artifact()?;
         self.copy_blobs(config, layers).await?;
+
         // An image has one SBOM, but any number of signatures and attestations.
         if tag.rsplit('.').next() == Some("sbom") {
             return self.destination.put_manifest(&tag, &manifest).await;
@@ -141,21 +149,26 @@ impl Copier<'_> {
 
     async fn copy_blob(&self, blob: Descriptor) -> Result<()> {
         crate::digest::hex_part(&blob.digest)?;
-        let (source, destination) = (&self.source.registry, &self.destination.registry);
-        let reword = |error| self.destination.reword(error);
+        let source = &self.source.registry;
+        let destination = &self.destination.registry;
+
         let exists = retry::while_busy(|| destination.has_blob(&blob.digest)).await;
-        if exists.map_err(reword)? {
+        if exists.map_err(|error| self.destination.reword(error))? {
             return Ok(());
         }
-        let (from, to) = (source.reference(), destination.reference());
+
+        let from = source.reference();
+        let to = destination.reference();
         let is_local =
             self.source.store.registries().is_same_registry(&from.registry, &to.registry);
         if is_local && destination.mount_blob(&blob.digest, &from.repository).await {
             return Ok(());
         }
+
         // The destination verifies the digest.
         let content = retry::while_busy(|| source.open_blob(&blob, 0)).await?;
-        destination.upload(&blob.digest, content.into_body(), blob.size).await.map_err(reword)
+        let uploaded = destination.upload(&blob.digest, content.into_body(), blob.size).await;
+        uploaded.map_err(|error| self.destination.reword(error))
     }
 }
 
@@ -170,13 +183,17 @@ fn merge_layers(
     source: &RemoteManifest,
 ) -> Result<Option<RemoteManifest>> {
     let Some(current) = current else { return Ok(Some(source.clone())) };
-    let (mut merged, mut added) = (current.artifact()?, source.artifact()?.layers);
-    let identity = |layer: &Descriptor| (layer.digest.clone(), layer.annotations.clone());
-    let existing: HashSet<_> = merged.layers.iter().map(identity).collect();
-    added.retain(|layer| !existing.contains(&identity(layer)));
+    let mut merged = current.artifact()?;
+    let mut added = source.artifact()?.layers;
+
+    // Signatures of the same payload share a digest and differ only in their annotations.
+    let existing: HashSet<_> =
+        merged.layers.iter().map(|layer| (&layer.digest, &layer.annotations)).collect();
+    added.retain(|layer| !existing.contains(&(&layer.digest, &layer.annotations)));
     if added.is_empty() {
         return Ok(None);
     }
+
     merged.layers.append(&mut added);
     merged.to_manifest().map(Some)
 }

@@ -26,25 +26,32 @@ impl EntryPath {
             path: excerpt(raw),
             reason: reason.to_owned(),
         };
+
         if raw.len() > MAX_PATH_LEN {
             return Err(reject("path exceeds 4095 bytes"));
         }
         if raw.contains(&0) {
             return Err(reject("path contains a NUL byte"));
         }
+
         let mut parent = PathBuf::new();
         let mut name: Option<OsString> = None;
-        for component in raw.split(|b| *b == b'/').filter(|c| !c.is_empty() && *c != b".") {
+        for component in
+            raw.split(|byte| *byte == b'/').filter(|part| !part.is_empty() && *part != b".")
+        {
             if component == b".." {
                 return Err(reject("\"..\" could escape the layer"));
             }
             if component.len() > MAX_NAME_LEN {
                 return Err(reject("path component exceeds 255 bytes"));
             }
+
+            // Only the last component is the name, so the previous one joins the parent.
             if let Some(previous) = name.replace(OsString::from_vec(component.to_vec())) {
                 parent.push(previous);
             }
         }
+
         Ok(Self { parent, name })
     }
 

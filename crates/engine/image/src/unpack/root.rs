@@ -77,23 +77,23 @@ impl LayerRoot {
         let Some((parent, name)) = self.open_parent(path, true)? else {
             return apply_metadata(&self.root, path, meta);
         };
+
         let existing = stat(parent, name, path)?;
         match existing.as_ref().map(file_type) {
             Some(SFlag::S_IFDIR) => {}
             None => with_entry_context(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?,
             Some(_) => {
-                with_entry_context(
-                    path,
-                    "replace",
-                    unlinkat(parent, name, UnlinkatFlags::NoRemoveDir),
-                )?;
+                let unlinked = unlinkat(parent, name, UnlinkatFlags::NoRemoveDir);
+                with_entry_context(path, "replace", unlinked)?;
                 with_entry_context(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?;
+
                 // The replaced whiteout hid the directory in lower layers, so the new directory must be opaque.
                 if existing.as_ref().is_some_and(is_whiteout) {
                     set_xattr(&open_dir(parent, name, path)?, OPAQUE_XATTR.as_bytes(), b"y", path)?;
                 }
             }
         }
+
         apply_metadata(&open_dir(parent, name, path)?, path, meta)
     }
 
@@ -104,16 +104,14 @@ impl LayerRoot {
         meta: &Meta,
         content: &mut impl Read,
     ) -> Result<()> {
+        // The buffer is moved out because `parent` borrows `self`.
         let mut buffer = std::mem::take(&mut self.copy_buffer);
         let (parent, name) = self.remove_existing(path)?;
         let flags =
             OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let fd = with_entry_context(
-            path,
-            "create",
-            openat(parent, name, flags, Mode::S_IRUSR | Mode::S_IWUSR),
-        )?;
-        let mut file = File::from(fd);
+        let opened = openat(parent, name, flags, Mode::S_IRUSR | Mode::S_IWUSR);
+        let mut file = File::from(with_entry_context(path, "create", opened)?);
+
         loop {
             let n = content.read(&mut buffer).context(|| format!("read layer entry \"{path}\""))?;
             if n == 0 {
@@ -121,6 +119,7 @@ impl LayerRoot {
             }
             file.write_all(&buffer[..n]).context(|| format!("write layer entry \"{path}\""))?;
         }
+
         apply_metadata(&file, path, meta)?;
         with_entry_context(path, "set the mtime of", futimens(&file, &meta.mtime, &meta.mtime))?;
         self.copy_buffer = buffer;
@@ -135,6 +134,7 @@ impl LayerRoot {
         if path == target {
             return Err(path.unsafe_entry_error("hard link targets itself"));
         }
+
         let missing =
             || path.unsafe_entry_error(&format!("hard link target \"{target}\" does not exist"));
         let target_parent = match self.open_beneath(target.parent()) {
@@ -145,6 +145,7 @@ impl LayerRoot {
         if file_type(&existing) == SFlag::S_IFDIR || is_whiteout(&existing) {
             return Err(missing());
         }
+
         let (parent, name) = self.remove_existing(path)?;
         let link = linkat(&target_parent, target_name, parent, name, AtFlags::empty());
         with_entry_context(path, "link", link)
@@ -162,23 +163,19 @@ impl LayerRoot {
         let result = match special_file {
             SpecialFile::Symlink(target) => symlinkat(OsStr::from_bytes(target), parent, name),
             SpecialFile::Fifo => mknodat(parent, name, SFlag::S_IFIFO, mode, 0),
-            SpecialFile::Char((major, minor)) => mknodat(
-                parent,
-                name,
-                SFlag::S_IFCHR,
-                mode,
-                makedev((*major).into(), (*minor).into()),
-            ),
-            SpecialFile::Block((major, minor)) => mknodat(
-                parent,
-                name,
-                SFlag::S_IFBLK,
-                mode,
-                makedev((*major).into(), (*minor).into()),
-            ),
+            SpecialFile::Char((major, minor)) => {
+                let device = makedev((*major).into(), (*minor).into());
+                mknodat(parent, name, SFlag::S_IFCHR, mode, device)
+            }
+            SpecialFile::Block((major, minor)) => {
+                let device = makedev((*major).into(), (*minor).into());
+                mknodat(parent, name, SFlag::S_IFBLK, mode, device)
+            }
         };
         with_entry_context(path, "create", result)?;
-        let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
+
+        let uid = Some(Uid::from_raw(meta.uid));
+        let gid = Some(Gid::from_raw(meta.gid));
         let chown_result = fchownat(parent, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW);
         with_entry_context(path, "set the owner of", chown_result)?;
         if !matches!(special_file, SpecialFile::Symlink(_)) {
@@ -186,12 +183,10 @@ impl LayerRoot {
             let chmod_result = fchmodat(parent, name, mode, FchmodatFlags::FollowSymlink);
             with_entry_context(path, "set the mode of", chmod_result)?;
         }
+
         let nofollow = UtimensatFlags::NoFollowSymlink;
-        with_entry_context(
-            path,
-            "set the mtime of",
-            utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow),
-        )
+        let utimes_result = utimensat(parent, name, &meta.mtime, &meta.mtime, nofollow);
+        with_entry_context(path, "set the mtime of", utimes_result)
     }
 
     /// Hides `path` in lower layers without affecting entries in this layer.
@@ -239,6 +234,7 @@ impl LayerRoot {
         let Some((parent, name)) = self.open_parent(path, true)? else {
             return Err(path.unsafe_entry_error("layer root must be a directory"));
         };
+
         let removed = match stat(parent, name, path)?.as_ref().map(file_type) {
             None => Ok(()),
             Some(SFlag::S_IFDIR) => unlinkat(parent, name, UnlinkatFlags::RemoveDir),
@@ -261,8 +257,8 @@ impl LayerRoot {
         let Some(name) = path.name() else {
             return Ok(None);
         };
-        let stale = self.last_parent.take_if(|(parent, _)| parent != path.parent());
-        drop(stale);
+
+        self.last_parent.take_if(|(parent, _)| parent != path.parent());
         if self.last_parent.is_none() {
             let opened = match self.open_beneath(path.parent()) {
                 Err(Errno::ENOENT) if create => self.create_beneath(path.parent()),
@@ -270,6 +266,7 @@ impl LayerRoot {
             };
             self.last_parent = Some((path.parent().to_owned(), check_resolved(path, opened)?));
         }
+
         let parent = self.last_parent.as_ref().map_or(self.root.as_fd(), |(_, fd)| fd.as_fd());
         Ok(Some((parent, name)))
     }
@@ -282,15 +279,18 @@ impl LayerRoot {
     /// Like [`Self::open_beneath`], but creates missing directories, which archives may omit.
     fn create_beneath(&mut self, path: &Path) -> nix::Result<OwnedFd> {
         // Search upward from the leaf: a path can have 2,000 components, and entries usually share existing ancestors.
-        let (mut parent, mut missing) = (Err(Errno::ENOENT), Vec::new());
-        for dir in path.ancestors() {
-            parent = self.open_beneath(dir);
-            match (&parent, dir.file_name()) {
-                (Err(Errno::ENOENT), Some(name)) => missing.push(name),
-                _ => break,
+        let mut missing = Vec::new();
+        let mut dir = path;
+        let mut parent = loop {
+            match self.open_beneath(dir) {
+                Err(Errno::ENOENT) => {
+                    missing.push(dir.file_name().ok_or(Errno::ENOENT)?);
+                    dir = dir.parent().ok_or(Errno::ENOENT)?;
+                }
+                result => break result?,
             }
-        }
-        let mut parent = parent?;
+        };
+
         for name in missing.into_iter().rev() {
             mkdirat(&parent, name, Mode::S_IRWXU)?;
             self.implicit_dirs += 1;
@@ -348,10 +348,15 @@ fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Ow
 /// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears setuid bits and capabilities.
 fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
     let fd = fd.as_fd();
-    let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
+    let uid = Some(Uid::from_raw(meta.uid));
+    let gid = Some(Gid::from_raw(meta.gid));
     with_entry_context(path, "set the owner of", fchown(fd, uid, gid))?;
     with_entry_context(path, "set the mode of", fchmod(fd, Mode::from_bits_truncate(meta.mode)))?;
-    meta.xattrs.iter().try_for_each(|(name, value)| set_xattr(&fd, name, value, path))
+
+    for (name, value) in &meta.xattrs {
+        set_xattr(&fd, name, value, path)?;
+    }
+    Ok(())
 }
 
 fn set_xattr(fd: &impl AsFd, name: &[u8], value: &[u8], path: &EntryPath) -> Result<()> {

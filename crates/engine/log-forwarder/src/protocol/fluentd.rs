@@ -16,6 +16,21 @@ const UINT32: u8 = 0xce;
 /// MessagePack markers of Fluentd's `EventTime`: an 8-byte extension of type 0.
 const EVENT_TIME: [u8; 2] = [0xd7, 0];
 
+/// The MessagePack markers that precede a value of variable length.
+struct LengthMarkers {
+    /// Marker whose low bits hold a length below `fixed_limit`.
+    fixed: u8,
+    fixed_limit: usize,
+    /// Markers that are followed by a 16-bit and a 32-bit length.
+    with_u16: u8,
+    with_u32: u8,
+}
+
+const MAP: LengthMarkers =
+    LengthMarkers { fixed: 0x80, fixed_limit: 16, with_u16: 0xde, with_u32: 0xdf };
+const STRING: LengthMarkers =
+    LengthMarkers { fixed: 0xa0, fixed_limit: 32, with_u16: 0xda, with_u32: 0xdb };
+
 /// Encoder for Fluentd and Fluent Bit.
 pub struct Fluentd {
     tag: String,
@@ -33,8 +48,13 @@ impl Fluentd {
             ("container_name".to_owned(), format!("/{}", origin.name)),
         ]);
         fields.extend(origin.log.attributes.clone());
-        let (tag, fragments) = (origin.tag.clone(), Fragments::default());
-        Self { tag, fields, sub_second_precision, request_ack, fragments }
+        Self {
+            tag: origin.tag.clone(),
+            fields,
+            sub_second_precision,
+            request_ack,
+            fragments: Fragments::default(),
+        }
     }
 
     fn push_time(&self, out: &mut Vec<u8>, time: u64) {
@@ -57,6 +77,7 @@ impl Fluentd {
                 ("partial_last", fragment.is_last.to_string()),
             ]
         });
+
         let mut record = BTreeMap::from([("source", stream_name(line)), ("log", &*text)]);
         record.extend(self.fields.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         record.extend(partial.iter().flatten().map(|(key, value)| (*key, value.as_str())));
@@ -73,16 +94,22 @@ impl Encoder for Fluentd {
             push_string(&mut data, &self.tag);
             self.push_time(&mut data, line.time);
             self.push_record(&mut data, line);
-            // Messages are processed in order, so the acknowledgment of the last one covers the batch.
-            let chunk = acknowledgment.as_deref().filter(|_| index + 1 == lines.len());
-            push_map(&mut data, &chunk.map(|id| ("chunk", id)).into_iter().collect());
+
+            // Messages are processed in order, so acknowledging the last one covers the batch.
+            let mut options = BTreeMap::new();
+            if let Some(id) = &acknowledgment
+                && index + 1 == lines.len()
+            {
+                options.insert("chunk", id.as_str());
+            }
+            push_map(&mut data, &options);
         }
         Ok(Payload { data, acknowledgment, ..Payload::default() })
     }
 }
 
 fn push_map(out: &mut Vec<u8>, map: &BTreeMap<&str, &str>) {
-    push_length(out, map.len(), (0x80, 16), 0xde);
+    push_length(out, map.len(), &MAP);
     for (key, value) in map {
         push_string(out, key);
         push_string(out, value);
@@ -90,16 +117,19 @@ fn push_map(out: &mut Vec<u8>, map: &BTreeMap<&str, &str>) {
 }
 
 fn push_string(out: &mut Vec<u8>, text: &str) {
-    push_length(out, text.len(), (0xa0, 32), 0xda);
+    push_length(out, text.len(), &STRING);
     out.extend_from_slice(text.as_bytes());
 }
 
-/// Appends a type marker and a length. A length below `limit` is part of the marker `fixed`. The marker of a 32-bit
-/// length follows `marker16`.
-fn push_length(out: &mut Vec<u8>, length: usize, (fixed, limit): (u8, usize), marker16: u8) {
-    match u16::try_from(length) {
-        Ok(_) if length < limit => out.push(fixed | length as u8),
-        Ok(length) => out.extend([marker16].into_iter().chain(length.to_be_bytes())),
-        Err(_) => out.extend([marker16 + 1].into_iter().chain((length as u32).to_be_bytes())),
+/// Appends a type marker and a length, in the shortest form.
+fn push_length(out: &mut Vec<u8>, length: usize, markers: &LengthMarkers) {
+    if length < markers.fixed_limit {
+        out.push(markers.fixed | length as u8);
+    } else if let Ok(length) = u16::try_from(length) {
+        out.push(markers.with_u16);
+        out.extend(length.to_be_bytes());
+    } else {
+        out.push(markers.with_u32);
+        out.extend((length as u32).to_be_bytes());
     }
 }

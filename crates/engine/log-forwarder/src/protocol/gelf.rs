@@ -51,10 +51,12 @@ impl Gelf {
             ("tag", &origin.tag),
             ("created", &created),
         ];
+
         let attributes = origin.log.attributes.iter().map(|(key, value)| (key.as_str(), value));
         let fields = container.into_iter().chain(attributes).map(|(key, value)| {
             (format!("_{}", key.strip_prefix('_').unwrap_or(key)), value.clone())
         });
+
         let level = level.map_or(flate2::Compression::fast(), flate2::Compression::new);
         let datagrams = compression.map(|compression| (compression, level));
         Self { host: origin.hostname.clone(), fields: fields.collect(), datagrams }
@@ -73,6 +75,7 @@ impl Encoder for Gelf {
                 level: severity(line),
                 fields: &self.fields,
             })?;
+
             match self.datagrams {
                 Some((kind, level)) => push_datagrams(&mut payload, &compress(json, kind, level)?),
                 None => payload.data.extend(json.into_iter().chain([0])),
@@ -101,8 +104,10 @@ fn push_datagrams(payload: &mut Payload, message: &[u8]) {
         payload.data.extend_from_slice(message);
         return payload.end_message();
     }
+
     let chunks = message.chunks(DATAGRAM_SIZE - CHUNK_HEADER_SIZE);
-    let (id, count) = (rand::random::<[u8; 8]>(), u8::try_from(chunks.len()).unwrap_or(u8::MAX));
+    let count = u8::try_from(chunks.len()).unwrap_or(u8::MAX);
+    let id = rand::random::<[u8; 8]>();
     for (index, chunk) in (0..count).zip(chunks) {
         payload.data.extend(CHUNK_MAGIC.into_iter().chain(id).chain([index, count]));
         payload.data.extend_from_slice(chunk);

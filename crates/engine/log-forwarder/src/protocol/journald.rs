@@ -32,8 +32,10 @@ impl Journald {
             ("IMAGE_NAME", origin.image.as_str()),
             ("SYSLOG_IDENTIFIER", origin.tag.as_str()),
         ];
+
         let mut values = BTreeMap::from(container.map(|(name, value)| (name.to_owned(), value)));
         values.extend(origin.log.attributes.iter().map(|(k, v)| (field_name(k), v.as_str())));
+
         let mut fields = Vec::new();
         for (name, value) in values.iter().filter(|(name, _)| !name.is_empty()) {
             push_field(&mut fields, name, value);
@@ -71,6 +73,7 @@ impl Encoder for Journald {
             push_field(out, "PRIORITY", severity(line).to_string());
             push_field(out, "SYSLOG_TIMESTAMP", timestamp(line.time).to_string());
             push_field(out, "CONTAINER_LOG_ORDINAL", self.ordinal.to_string());
+
             if let Some(fragment) = self.fragments.next(line) {
                 push_field(out, "CONTAINER_PARTIAL_ID", &fragment.id);
                 push_field(out, "CONTAINER_PARTIAL_ORDINAL", fragment.ordinal.to_string());
@@ -79,6 +82,7 @@ impl Encoder for Journald {
                     push_field(out, "CONTAINER_PARTIAL_MESSAGE", "true");
                 }
             }
+
             out.extend_from_slice(&self.fields);
             payload.end_message();
         }

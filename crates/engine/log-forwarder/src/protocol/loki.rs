@@ -40,6 +40,7 @@ impl Loki {
             ("compose_project", origin.compose_project.as_ref()),
             ("compose_service", origin.compose_service.as_ref()),
         ];
+
         let standard = standard.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let custom = origin.external_labels.iter().chain(&origin.log.attributes);
         let labels = standard.chain(custom.map(|(name, value)| (name.as_str(), value)));
@@ -63,6 +64,7 @@ impl Encoder for Loki {
             });
             stream.values.push((self.last_time.to_string(), String::from_utf8_lossy(&line.data)));
         }
+
         let data = serde_json::to_vec(&PushRequest { streams: streams.into_values().collect() })?;
         Ok(Payload { data, ..Payload::default() })
     }

@@ -91,29 +91,42 @@ impl Otlp {
             ("swarm.node.id", Some(node_id)),
             ("swarm.node.name", Some(origin.hostname.as_str())),
         ];
+
+        let mut attributes = Vec::new();
+        for (key, value) in standard {
+            if let Some(value) = value {
+                attributes.push(attribute(key, value));
+            }
+        }
+
         // A container must not be able to attribute its logs to another service.
-        let is_custom = |key: &str| standard.iter().all(|(name, _)| *name != key);
-        let custom = origin.log.attributes.iter().filter(|(key, _)| is_custom(key));
-        let attributes = standard.iter().filter_map(|(key, value)| Some(attribute(key, (*value)?)));
-        let attributes = attributes.chain(custom.map(|(key, value)| attribute(key, value)));
-        Self { resource: Resource { attributes: attributes.collect() } }
+        for (key, value) in &origin.log.attributes {
+            if !standard.iter().any(|(name, _)| name == key) {
+                attributes.push(attribute(key, value));
+            }
+        }
+        Self { resource: Resource { attributes } }
+    }
+}
+
+fn log_record(line: &LogLine) -> LogRecord {
+    let mut attributes = vec![attribute("log.iostream", stream_name(line))];
+    if line.is_fragment() {
+        attributes.push(attribute("log.partial", "true"));
+    }
+
+    let text = String::from_utf8_lossy(&line.data).into_owned();
+    LogRecord {
+        time_unix_nano: line.time,
+        body: Some(AnyValue { string_value: Some(text) }),
+        attributes,
+        observed_time_unix_nano: line.time,
     }
 }
 
 impl Encoder for Otlp {
     fn encode(&mut self, lines: &[LogLine]) -> io::Result<Payload> {
-        let records = lines.iter().map(|line| {
-            let partial = line.is_fragment().then(|| attribute("log.partial", "true"));
-            let text = String::from_utf8_lossy(&line.data).into_owned();
-            let stream = attribute("log.iostream", stream_name(line));
-            LogRecord {
-                time_unix_nano: line.time,
-                body: Some(AnyValue { string_value: Some(text) }),
-                attributes: [stream].into_iter().chain(partial).collect(),
-                observed_time_unix_nano: line.time,
-            }
-        });
-        let scope_logs = vec![ScopeLogs { log_records: records.collect() }];
+        let scope_logs = vec![ScopeLogs { log_records: lines.iter().map(log_record).collect() }];
         let logs = ResourceLogs { resource: Some(self.resource.clone()), scope_logs };
         let data = ExportLogsServiceRequest { resource_logs: vec![logs] }.encode_to_vec();
         Ok(Payload { data, ..Payload::default() })

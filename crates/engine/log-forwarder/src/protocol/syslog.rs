@@ -25,8 +25,10 @@ pub struct Syslog {
 impl Syslog {
     pub fn new(origin: &Origin, facility: u8, format: SyslogFormat, is_tls: bool) -> Self {
         // A newline would start another message.
-        let (tag, pid) = (origin.tag.replace('\n', " "), std::process::id());
+        let tag = origin.tag.replace('\n', " ");
+        let pid = std::process::id();
         let hostname = &origin.hostname;
+
         let rfc5424 = format!("{hostname} {tag} {pid} {tag} -");
         let (version, time_format, identity) = match format {
             SyslogFormat::Unix => ("", "%b %e %H:%M:%S", format!("{tag}[{pid}]:")),
@@ -34,6 +36,7 @@ impl Syslog {
             SyslogFormat::Rfc5424 => ("1 ", "%Y-%m-%dT%H:%M:%S%:z", rfc5424),
             SyslogFormat::Rfc5424Micro => ("1 ", "%Y-%m-%dT%H:%M:%S%.6f%:z", rfc5424),
         };
+
         let counts_octets = is_tls && !version.is_empty();
         let time_zone = TimeZone::system();
         Self { facility, time_format, version, identity, counts_octets, time_zone }
@@ -50,6 +53,7 @@ impl Syslog {
 impl Encoder for Syslog {
     fn encode(&mut self, lines: &[LogLine]) -> io::Result<Payload> {
         let mut payload = Payload::default();
+        // The lines of one read have the same time, so their header is formatted only once.
         for group in lines.chunk_by(|a, b| (a.time, a.stream) == (b.time, b.stream)) {
             let header = self.header(&group[0]);
             for line in group.iter().filter(|line| !line.data.is_empty()) {

@@ -21,6 +21,7 @@ impl Plugins {
             candidate.manifests.push(digest.to_owned());
             candidate.pulled_from.extend(candidate.reference.clone());
         }
+
         let options = AdmissionOptions { auth, ..AdmissionOptions::default() };
         if let Some(warning) = self.engine.images().admit_candidate(&candidate, &options).await? {
             tracing::warn!(plugin = name, warning, "plugin violates the trust policy");

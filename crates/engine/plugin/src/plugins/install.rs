@@ -57,7 +57,9 @@ impl Plugins {
         progress: impl Fn(PullProgress) + Send + Sync,
     ) -> Result<String> {
         let name = self.unused_name(name)?;
-        let (content, digest) = self.download(request, progress).await?;
+        let content = self.download(request, progress).await?;
+        let digest = content.digest.clone();
+
         // The task completes even if the caller is canceled.
         tokio::spawn(self.clone().add(name, content)).await??;
         Ok(digest)
@@ -72,7 +74,9 @@ impl Plugins {
     ) -> Result<String> {
         let mut plugin = self.lock(name).await?;
         plugin.ensure_disabled("upgrading it")?;
-        let (content, digest) = self.download(request, progress).await?;
+        let content = self.download(request, progress).await?;
+        let digest = content.digest.clone();
+
         let plugins = self.clone();
         let replace = async move {
             plugin.stop().await?;
@@ -96,29 +100,31 @@ impl Plugins {
         self.admit(&name, "", None).await?;
         let dir = self.create_content_dir().await?;
         self.engine.images().unpack(SyncIoBridge::new(archive), dir.path(), true).await?;
+
         let path = dir.path().to_owned();
         let config = spawn_blocking(move || read_unpacked(&path)).await??;
         let layers = vec![ROOTFS_DIR.into()];
-        let (reference, digest) = (String::new(), String::new());
-        self.clone().add(name, Content { dir, layers, config, reference, digest }).await
+        let content =
+            Content { dir, layers, config, reference: String::new(), digest: String::new() };
+        self.clone().add(name, content).await
     }
 
     async fn download(
         &self,
         request: PullRequest,
         progress: impl Fn(PullProgress) + Send + Sync,
-    ) -> Result<(Content, String)> {
-        let (images, reference) = (self.engine.images(), request.remote.to_string());
+    ) -> Result<Content> {
+        let images = self.engine.images();
+        let reference = request.remote.to_string();
         let remote = images.resolve_plugin(&reference, request.auth.clone()).await?;
         self.admit(&reference, &remote.digest, request.auth).await?;
+
         let config = config::parse(&remote.config)?;
         privilege::verify(&config, &request.privileges)?;
+
         let dir = self.create_content_dir().await?;
         let layers = images.pull_plugin(&remote, dir.path(), progress).await?;
-        Ok((
-            Content { dir, layers, config, reference, digest: remote.digest.clone() },
-            remote.digest,
-        ))
+        Ok(Content { dir, layers, config, reference, digest: remote.digest })
     }
 
     async fn create_content_dir(&self) -> Result<TempDir> {
@@ -141,7 +147,8 @@ impl Plugins {
 
     async fn add(self, name: String, content: Content) -> Result<Plugin> {
         let _guard = self.add_lock.lock().await;
-        let (id, name) = (hex::encode(rand::random::<[u8; 32]>()), self.unused_name(&name)?);
+        let name = self.unused_name(&name)?;
+        let id = hex::encode(rand::random::<[u8; 32]>());
         self.commit(id, name, Overrides::new(), content).await
     }
 
@@ -155,8 +162,10 @@ impl Plugins {
     ) -> Result<Plugin> {
         let path = dir.path().to_owned();
         let content = path.file_name().unwrap_or_default().into();
-        let sync = move || Ok(rustix::fs::syncfs(fs::File::open(path)?)?);
-        spawn_blocking(sync).await?.map_err(PluginError::io(format!("sync plugin {name}")))?;
+        spawn_blocking(move || Ok(rustix::fs::syncfs(fs::File::open(path)?)?))
+            .await?
+            .map_err(PluginError::io(format!("sync plugin {name}")))?;
+
         settings::retain_settable(&config, &mut overrides);
         let record = Record {
             id,
@@ -169,6 +178,7 @@ impl Plugins {
             content,
             layers,
         };
+
         let record = self.save(record).await?;
         dir.keep();
         Ok(record.to_plugin())
@@ -177,12 +187,12 @@ impl Plugins {
 
 /// Validates an unpacked archive and returns its config. Symlinks are rejected, because they could refer to host files.
 fn read_unpacked(dir: &Path) -> Result<PluginConfig> {
-    let metadata = |name: &str| fs::symlink_metadata(dir.join(name));
-    let has_config = metadata(CONFIG_FILE).is_ok_and(|file| file.is_file());
-    if !has_config || !metadata(ROOTFS_DIR).is_ok_and(|file| file.is_dir()) {
-        let message = format!("expected a file {CONFIG_FILE} and a directory {ROOTFS_DIR}");
-        return Err(PluginError::InvalidConfig(message));
+    let has_config = fs::symlink_metadata(dir.join(CONFIG_FILE)).is_ok_and(|file| file.is_file());
+    let has_rootfs = fs::symlink_metadata(dir.join(ROOTFS_DIR)).is_ok_and(|file| file.is_dir());
+    if !has_config || !has_rootfs {
+        return Err(config::ConfigError::IncompleteArchive.into());
     }
+
     let mut json = Vec::new();
     fs::File::open(dir.join(CONFIG_FILE))
         .and_then(|file| file.take(config::MAX_SIZE as u64 + 1).read_to_end(&mut json))

@@ -42,6 +42,7 @@ impl LimitKind {
             Self::ReadIops => "riops",
             Self::WriteIops => "wiops",
         };
+
         // As on cgroup v1, 0 means unlimited.
         let value = if value == 0 { "max".to_owned() } else { value.to_string() };
         (group.join("io.max"), format!("{key}={value}"))
@@ -50,12 +51,13 @@ impl LimitKind {
 
 /// Applies `limits` to an existing cgroup.
 pub fn apply(cgroup: &str, limits: &[DeviceLimit]) -> io::Result<()> {
-    limits.iter().try_for_each(|limit| {
-        write_limit(cgroup.trim_start_matches('/'), limit).map_err(|error| {
-            let device = limit.path.display();
-            io::Error::new(error.kind(), format!("failed to limit I/O on {device}: {error}"))
-        })
-    })
+    for limit in limits {
+        if let Err(error) = write_limit(cgroup.trim_start_matches('/'), limit) {
+            let message = format!("failed to limit I/O on {}: {error}", limit.path.display());
+            return Err(io::Error::new(error.kind(), message));
+        }
+    }
+    Ok(())
 }
 
 fn write_limit(cgroup: &str, limit: &DeviceLimit) -> io::Result<()> {
@@ -63,7 +65,8 @@ fn write_limit(cgroup: &str, limit: &DeviceLimit) -> io::Result<()> {
     let (file, setting) = if is_unified() {
         limit.kind.v2_setting(&Path::new(ROOT).join(cgroup), limit.value)
     } else {
-        (limit.kind.v1_file(&Path::new(ROOT).join("blkio").join(cgroup)), limit.value.to_string())
+        let group = Path::new(ROOT).join("blkio").join(cgroup);
+        (limit.kind.v1_file(&group), limit.value.to_string())
     };
     fs::write(file, format!("{major}:{minor} {setting}"))
 }

@@ -42,6 +42,13 @@ const SHIFT_RIGHT: u8 = 0x74;
 const JNE: u8 = 0x55;
 const EXIT: u8 = 0x95;
 
+// Device types and access bits in `struct bpf_cgroup_dev_ctx`.
+const DEVICE_BLOCK: u32 = 1;
+const DEVICE_CHAR: u32 = 2;
+const ACCESS_MKNOD: u32 = 1;
+const ACCESS_READ: u32 = 2;
+const ACCESS_WRITE: u32 = 4;
+
 const BPF_PROG_LOAD: libc::c_long = 5;
 const BPF_PROG_ATTACH: libc::c_long = 8;
 const BPF_PROG_TYPE_CGROUP_DEVICE: u32 = 15;
@@ -60,6 +67,7 @@ pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     let loaded = load_program(&assemble(allowed));
     setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard)?;
     let prog_fd = loaded?;
+
     let group = File::open(group)?;
     let attributes = AttachAttr {
         target_fd: raw_fd(&group),
@@ -73,17 +81,29 @@ pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
 /// Restricts a v1 cgroup to the `allowed` devices.
 pub fn restrict_v1(group: &Path, allowed: &[Rule]) -> io::Result<()> {
     fs::write(group.join("devices.deny"), "a")?;
-    allowed.iter().try_for_each(|rule| fs::write(group.join("devices.allow"), format_rule(rule)))
+    for rule in allowed {
+        fs::write(group.join("devices.allow"), format_rule(rule))?;
+    }
+    Ok(())
 }
 
 fn format_rule(rule: &Rule) -> String {
-    let number = |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
-    format!("{} {}:{} {}", rule.kind, number(rule.major), number(rule.minor), rule.access)
+    let major = number_or_wildcard(rule.major);
+    let minor = number_or_wildcard(rule.minor);
+    format!("{} {major}:{minor} {}", rule.kind, rule.access)
+}
+
+fn number_or_wildcard(number: Option<u32>) -> String {
+    match number {
+        Some(number) => number.to_string(),
+        None => "*".to_owned(),
+    }
 }
 
 /// Assembles a filter that loads the access context into registers, tries each rule, and denies access if none matches.
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
     let mut insns = vec![
+        // The first field has the access bits in its upper half and the device type in its lower.
         load_field(REG_ACCESS, 0),
         op_reg(MOVE_REG, REG_KIND, REG_ACCESS),
         op_imm(AND, REG_KIND, 0xffff),
@@ -91,31 +111,43 @@ fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
         load_field(REG_MAJOR, 4),
         load_field(REG_MINOR, 8),
     ];
+
     for rule in allowed {
         insns.extend(assemble_rule(rule));
     }
+
     insns.extend([op_imm(MOVE_IMM, REG_RESULT, 0), op_imm(EXIT, 0, 0)]);
     insns
 }
 
 /// Assembles a block that allows the access if `rule` matches, and falls through otherwise.
 fn assemble_rule(rule: &Rule) -> Vec<Instruction> {
-    let kind = if rule.kind == 'b' { 1 } else { 2 };
-    let access_bit = |letter| match letter {
-        'm' => 1,
-        'r' => 2,
-        _ => 4,
-    };
-    let access: u32 = rule.access.chars().map(access_bit).fold(0, |all, bit| all | bit);
+    let kind = if rule.kind == 'b' { DEVICE_BLOCK } else { DEVICE_CHAR };
+    let mut access = 0;
+    for letter in rule.access.chars() {
+        access |= match letter {
+            'm' => ACCESS_MKNOD,
+            'r' => ACCESS_READ,
+            _ => ACCESS_WRITE,
+        };
+    }
+
     let mut block = vec![
         op_imm(JNE, REG_KIND, kind),
+        // The request must not have an access bit that the rule lacks.
         op_reg(MOVE_REG, REG_SCRATCH, REG_ACCESS),
         op_imm(AND, REG_SCRATCH, !access),
         op_imm(JNE, REG_SCRATCH, 0),
     ];
-    block.extend(rule.major.map(|major| op_imm(JNE, REG_MAJOR, major)));
-    block.extend(rule.minor.map(|minor| op_imm(JNE, REG_MINOR, minor)));
+    if let Some(major) = rule.major {
+        block.push(op_imm(JNE, REG_MAJOR, major));
+    }
+    if let Some(minor) = rule.minor {
+        block.push(op_imm(JNE, REG_MINOR, minor));
+    }
     block.extend([op_imm(MOVE_IMM, REG_RESULT, 1), op_imm(EXIT, 0, 0)]);
+
+    // Each mismatch jumps past the end of the block, to the next rule.
     let mut remaining = i16::try_from(block.len()).unwrap_or(i16::MAX);
     for instruction in &mut block {
         remaining -= 1;

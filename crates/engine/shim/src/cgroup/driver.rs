@@ -1,6 +1,6 @@
 //! Selects the cgroup driver and assigns cgroups to containers.
 
-use super::scope::{self, Slice};
+use super::scope::{self, Slice, SystemdUnavailable};
 use super::{is_unified, path};
 
 /// The component that creates the cgroups of containers.
@@ -28,11 +28,11 @@ impl Driver {
 }
 
 /// Error from selecting a driver or a cgroup.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// The systemd driver was requested on a host that does not support it.
     #[error("cannot use the systemd cgroup driver: {0}; use --cgroup-driver cgroupfs or auto")]
-    Unavailable(String),
+    Unavailable(#[source] SystemdUnavailable),
     /// The parent cgroup is not a slice.
     #[error(
         "invalid cgroup parent {0:?}: the systemd cgroup driver requires a valid slice named as \
@@ -55,7 +55,7 @@ impl Layout {
     pub fn detect(requested: Option<Driver>, parent: &str) -> Result<Self, DriverError> {
         Self::select(requested, parent, || {
             if !is_unified() {
-                return Err("the host does not use cgroup v2".to_owned());
+                return Err(SystemdUnavailable::NoCgroupV2);
             }
             scope::check_systemd()
         })
@@ -70,12 +70,13 @@ impl Layout {
     fn select(
         requested: Option<Driver>,
         parent: &str,
-        check_systemd: impl FnOnce() -> Result<(), String>,
+        check_systemd: impl FnOnce() -> Result<(), SystemdUnavailable>,
     ) -> Result<Self, DriverError> {
         let slice = match parent {
             path::DEFAULT_PARENT => Ok(None),
             name => parse_slice(name).map(Some),
         };
+
         match (requested, slice) {
             (Some(Driver::Systemd), slice) => {
                 let slice = slice?;
@@ -105,14 +106,16 @@ impl Layout {
 
     /// Returns the cgroup of the container `id`. `requested` is the container's parent cgroup, or empty.
     pub fn container_cgroup(&self, requested: &str, id: &str) -> Result<String, DriverError> {
-        match self {
-            _ if requested.is_empty() => Ok(self.default_cgroup(id)),
-            Self::Cgroupfs(parent) => Ok(path::for_container(parent, requested, id)),
-            Self::Systemd(None) => Ok(scope::container_cgroup(&parse_slice(requested)?, id)),
-            Self::Systemd(Some(parent)) => {
-                Ok(scope::container_cgroup(&parent.nest(parse_slice(requested)?), id))
-            }
+        if requested.is_empty() {
+            return Ok(self.default_cgroup(id));
         }
+
+        let slice = match self {
+            Self::Cgroupfs(parent) => return Ok(path::for_container(parent, requested, id)),
+            Self::Systemd(None) => parse_slice(requested)?,
+            Self::Systemd(Some(parent)) => parent.nest(parse_slice(requested)?),
+        };
+        Ok(scope::container_cgroup(&slice, id))
     }
 
     /// Returns a placeholder cgroup whose parent exists and has the controllers that containers get.
@@ -135,7 +138,7 @@ mod tests {
     #[test]
     fn selects_systemd_only_if_it_is_available_and_the_parent_is_a_slice() {
         use Driver::{Cgroupfs, Systemd};
-        let unavailable = || DriverError::Unavailable("absent".to_owned());
+        let unavailable = || DriverError::Unavailable(SystemdUnavailable::NoCgroupV2);
         let invalid = || DriverError::InvalidSlice("lab/m1".to_owned());
         for (requested, parent, has_systemd, expected) in [
             (None, "swarmd", true, Ok(Systemd)),
@@ -147,8 +150,10 @@ mod tests {
             (Some(Systemd), "swarmd", false, Err(unavailable())),
             (Some(Systemd), "lab/m1", true, Err(invalid())),
         ] {
-            let check = || if has_systemd { Ok(()) } else { Err("absent".to_owned()) };
+            let check = || if has_systemd { Ok(()) } else { Err(SystemdUnavailable::NoCgroupV2) };
             let driver = Layout::select(requested, parent, check).map(|layout| layout.driver());
+            let driver = driver.map_err(|error| error.to_string());
+            let expected = expected.map_err(|error| error.to_string());
             assert_eq!(driver, expected, "{requested:?} {parent} {has_systemd}");
         }
     }

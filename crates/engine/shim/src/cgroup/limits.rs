@@ -57,8 +57,12 @@ impl Limits {
         let pids = resources.pids.or(default_pids);
 
         let mut memory = memory_limits(resources);
-        memory.limit_with_swap = memory.limit_with_swap.filter(|_| supports_swap_limit(cgroup));
-        memory.swappiness = memory.swappiness.filter(|_| supports_swappiness());
+        if memory.limit_with_swap.is_some() && !supports_swap_limit(cgroup) {
+            memory.limit_with_swap = None;
+        }
+        if memory.swappiness.is_some() && !supports_swappiness() {
+            memory.swappiness = None;
+        }
 
         Self {
             pids,

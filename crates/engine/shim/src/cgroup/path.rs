@@ -19,6 +19,7 @@ pub fn for_container(daemon_parent: &str, requested: &str, id: &str) -> String {
         }
         path.extend(components(requested));
     }
+
     path.push(id);
     format!("/{}", path.join("/"))
 }

@@ -26,10 +26,13 @@ impl Cgroup {
             Location::V1(hierarchies) => hierarchies.create()?,
             Location::V2(directory) => fs::create_dir_all(directory)?,
         }
+
         cgroup.apply_limits(plan)?;
         block_io::apply(&plan.cgroup, &plan.resources.block_io)?;
+
         // On cgroup v1, a privileged container inherits the device rules of its parent cgroup.
-        if cgroup.unified_directory().is_some() || !matches!(plan.devices, Devices::All(_)) {
+        let is_privileged = matches!(plan.devices, Devices::All(_));
+        if cgroup.unified_directory().is_some() || !is_privileged {
             restrict_devices(&plan.cgroup, &rules(&plan.devices))?;
         }
         Ok(cgroup)

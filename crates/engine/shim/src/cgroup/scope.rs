@@ -20,7 +20,9 @@ use self::bus::BusError;
 use self::message::Value;
 pub use self::slice::Slice;
 use super::path::CONTAINER_PARENT;
-use super::{PROCS_FILE, ROOT, process_cgroup, subtree};
+use super::subtree::{self, SubtreeError};
+use super::{PROCS_FILE, ROOT, process_cgroup};
+use crate::error::{Context, OperationError};
 
 const UNIT_SUFFIX: &str = ".scope";
 /// Number of characters of the container ID in the unit name, as in `docker ps`. With the full ID, monitoring tools
@@ -35,11 +37,34 @@ const PREVIOUS_SCOPE_TIMEOUT: Duration = Duration::from_secs(2);
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
+/// The reason why a host cannot use the systemd driver.
+#[derive(Debug, thiserror::Error)]
+pub enum SystemdUnavailable {
+    #[error("the host does not use cgroup v2")]
+    NoCgroupV2,
+    #[error("systemd is not reachable: {0}")]
+    Unreachable(#[source] BusError),
+    #[error("systemd runs in a different PID or cgroup namespace")]
+    OtherNamespace,
+}
+
+/// Error from entering a scope.
+#[derive(Debug, thiserror::Error)]
+pub enum ScopeError {
+    /// The unit has started, but the caller is not in the expected cgroup.
+    #[error("systemd did not create unit {unit} in cgroup {cgroup}")]
+    UnexpectedCgroup { unit: String, cgroup: String },
+    #[error(transparent)]
+    Subtree(#[from] SubtreeError),
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
 /// Checks that systemd is the init process of the caller's PID and cgroup namespaces and accepts connections.
-pub fn check_systemd() -> Result<(), String> {
-    let pid = bus::systemd_pid().map_err(|error| format!("systemd is not reachable: {error}"))?;
+pub fn check_systemd() -> Result<(), SystemdUnavailable> {
+    let pid = bus::systemd_pid().map_err(SystemdUnavailable::Unreachable)?;
     if pid != 1 || process_cgroup("1").as_deref() != Some("/init.scope") {
-        return Err("systemd runs in a different PID or cgroup namespace".to_owned());
+        return Err(SystemdUnavailable::OtherNamespace);
     }
     Ok(())
 }
@@ -49,6 +74,7 @@ pub fn container_cgroup(slice: &Slice, id: &str) -> String {
     format!("{}/{}{UNIT_SUFFIX}/{CONTAINER_PARENT}/{id}", slice.path(), unit_prefix(id))
 }
 
+/// Returns the start of the unit name. `id` may have a suffix from [`Scope::sibling_cgroup`].
 fn unit_prefix(id: &str) -> String {
     let id = id.split_once('-').map_or(id, |(id, _suffix)| id);
     format!("swarmd-{}", id.get(..SHORT_ID_LEN).unwrap_or(id))
@@ -68,10 +94,12 @@ pub struct Scope<'a> {
 impl<'a> Scope<'a> {
     /// Returns the scope of a container's cgroup, or `None` if the cgroup belongs to the cgroupfs driver.
     pub fn of(cgroup: &'a str) -> Option<Self> {
+        // The expected form is `SLICE/UNIT/docker/LEAF`.
         let (parent, leaf) = cgroup.rsplit_once('/')?;
         let path = parent.strip_suffix(CONTAINER_PARENT)?.strip_suffix('/')?;
         let (slice, unit) = path.rsplit_once('/')?;
         let slice = Slice::from_path(slice)?;
+
         let is_scope = unit.starts_with(&unit_prefix(leaf)) && unit.ends_with(UNIT_SUFFIX);
         is_scope.then_some(Self { path, unit, slice, leaf })
     }
@@ -84,18 +112,23 @@ impl<'a> Scope<'a> {
 
     /// Starts the scope with the calling process as its shim, and prepares the ancestors of the container's cgroup.
     /// systemd removes the scope when its last process exits.
-    pub fn enter(&self) -> Result<(), String> {
-        let unit = self.unit;
-        self.start().map_err(|error| format!("failed to start systemd unit {unit}: {error}"))?;
+    pub fn enter(&self) -> Result<(), ScopeError> {
+        self.start().with_context(|| format!("failed to start systemd unit {}", self.unit))?;
         if !self.contains_caller() {
-            return Err(format!("systemd did not create unit {unit} in cgroup {}", self.path));
+            return Err(ScopeError::UnexpectedCgroup {
+                unit: self.unit.to_owned(),
+                cgroup: self.path.to_owned(),
+            });
         }
+
+        // A cgroup that enables controllers for its children cannot contain processes.
         let directory = Path::new(ROOT).join(self.path.trim_start_matches('/'));
         let leaf = directory.join(SHIM_LEAF);
         fs::create_dir_all(&leaf)
             .and_then(|()| fs::write(leaf.join(PROCS_FILE), "0"))
-            .map_err(|error| format!("failed to join cgroup {}: {error}", leaf.display()))?;
-        subtree::prepare(&directory, SHIM_LEAF, CONTAINER_PARENT).map_err(|error| error.to_string())
+            .with_context(|| format!("failed to join cgroup {}", leaf.display()))?;
+
+        Ok(subtree::prepare(&directory, SHIM_LEAF, CONTAINER_PARENT)?)
     }
 
     fn contains_caller(&self) -> bool {
@@ -111,8 +144,9 @@ impl<'a> Scope<'a> {
                 Err(BusError::Io(_) | BusError::UnitExists) if self.contains_caller() => {
                     return Ok(());
                 }
-                Err(error @ BusError::Failed(_)) => return Err(error),
+                Err(error) if error.is_permanent() => return Err(error),
                 Err(error) if started_at.elapsed() > START_TIMEOUT => return Err(error),
+                // The scope of the previous run has not disappeared, so its processes are killed.
                 Err(BusError::UnitExists) if started_at.elapsed() > PREVIOUS_SCOPE_TIMEOUT => {
                     super::kill(self.path);
                     // This fails if the unit has disappeared in the meantime.
@@ -125,7 +159,8 @@ impl<'a> Scope<'a> {
     }
 
     fn request_start(&self) -> Result<(), BusError> {
-        let (description, slice) = (format!("swarmd container {}", self.leaf), self.slice.name());
+        let description = format!("swarmd container {}", self.leaf);
+        let slice = self.slice.name();
         bus::start_transient_unit(
             self.unit,
             &[

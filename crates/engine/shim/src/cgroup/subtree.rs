@@ -6,7 +6,7 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Controllers required for container resource limits.
 const REQUIRED_CONTROLLERS: &[&str] = &["cpu", "cpuset", "io", "memory", "pids"];
@@ -35,30 +35,34 @@ pub fn prepare(root: &Path, caller_cgroup: &str, parent: &str) -> Result<(), Sub
     let caller_cgroup = root.join(caller_cgroup.trim_start_matches('/'));
     let mut group = root.to_owned();
     enable_controllers(&group, &caller_cgroup)?;
+
     for part in parent.split('/').filter(|part| !part.is_empty()) {
         group.push(part);
-        match fs::create_dir(&group) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(io_error(&group)(error));
-            }
-            _ => enable_controllers(&group, &caller_cgroup)?,
-        }
+        create_group(&group)?;
+        enable_controllers(&group, &caller_cgroup)?;
     }
     Ok(())
+}
+
+fn create_group(group: &Path) -> Result<(), SubtreeError> {
+    match fs::create_dir(group) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        result => result.map_err(io_error(group)),
+    }
 }
 
 fn enable_controllers(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> {
     let available = read_fields(&group.join("cgroup.controllers")).map_err(io_error(group))?;
     let control = group.join("cgroup.subtree_control");
     let enabled = read_fields(&control).map_err(io_error(group))?;
-    let contains = |list: &[String], name: &str| list.iter().any(|item| item == name);
-    let missing: Vec<&&str> = REQUIRED_CONTROLLERS
-        .iter()
-        .filter(|name| contains(&available, name) && !contains(&enabled, name))
-        .collect();
+
+    let mut missing = REQUIRED_CONTROLLERS.to_vec();
+    missing.retain(|name| available.iter().any(|controller| controller == name));
+    missing.retain(|name| !enabled.iter().any(|controller| controller == name));
     if missing.is_empty() {
         return Ok(());
     }
+
     move_to_leaf(group, caller_cgroup)?;
     for name in missing {
         // Enable the controllers individually, because one may be bound to a v1 hierarchy and fail. Containers that
@@ -79,21 +83,19 @@ fn move_to_leaf(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> 
     if !group.join("cgroup.type").exists() {
         return Ok(());
     }
+
     let procs = group.join("cgroup.procs");
     let leaf = group.join(DAEMON_LEAF);
     for _ in 0..MAX_MOVE_ATTEMPTS {
         let processes = read_fields(&procs).map_err(io_error(group))?;
         let Some(first_pid) = processes.first() else { return Ok(()) };
+
         // PID 0 denotes a process outside the current PID namespace.
         if group != caller_cgroup || processes.iter().any(|process| process == "0") {
             return Err(occupied_error(group, first_pid));
         }
-        match fs::create_dir(&leaf) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                return Err(io_error(&leaf)(error));
-            }
-            _ => {}
-        }
+
+        create_group(&leaf)?;
         for process in processes {
             match fs::write(leaf.join("cgroup.procs"), &process) {
                 // The process has already exited.
@@ -118,7 +120,7 @@ fn display_path(group: &Path) -> String {
     group.display().to_string()
 }
 
-fn read_fields(path: &PathBuf) -> io::Result<Vec<String>> {
+fn read_fields(path: &Path) -> io::Result<Vec<String>> {
     Ok(fs::read_to_string(path)?.split_whitespace().map(str::to_owned).collect())
 }
 

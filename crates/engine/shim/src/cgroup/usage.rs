@@ -10,6 +10,8 @@ use super::{PROCS_FILE, ROOT, children, directories, is_unified};
 
 /// Initial buffer size in bytes, which is enough to read a control file with one system call.
 const READ_SIZE: usize = 4096;
+/// cgroup v1 reports the absence of a memory limit as a number of at least this size.
+const UNLIMITED_MEMORY: u64 = 1 << 60;
 
 /// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,7 +71,11 @@ pub fn usage(cgroup: &str) -> Usage {
     let group = CgroupDirs(directories(cgroup));
     let (cpu, cpu_user, cpu_system) = group.cpu_times();
     let per_core = group.read("cpuacct.usage_percpu").unwrap_or_default();
-    let failures = group.read_number(&["memory.failcnt"]);
+    let memory_failures = group
+        .read_number(&["memory.failcnt"])
+        .or_else(|| group.read_entry("memory.events", &["oom"]));
+    let memory_limit = group.read_number(&["memory.max", "memory.limit_in_bytes"]);
+
     Usage {
         cpu,
         cpu_user,
@@ -77,14 +83,9 @@ pub fn usage(cgroup: &str) -> Usage {
         cpu_per_core: per_core.split_whitespace().filter_map(|time| time.parse().ok()).collect(),
         throttling: group.throttling(),
         memory_peak: group.read_number(&["memory.max_usage_in_bytes"]).unwrap_or(0),
-        memory_failures: failures
-            .or_else(|| group.read_entry("memory.events", &["oom"]))
-            .unwrap_or(0),
+        memory_failures: memory_failures.unwrap_or(0),
         memory: group.read_number(&["memory.current", "memory.usage_in_bytes"]).unwrap_or(0),
-        // cgroup v1 reports an unlimited value as a very large number.
-        memory_limit: group
-            .read_number(&["memory.max", "memory.limit_in_bytes"])
-            .filter(|limit| *limit < 1 << 60),
+        memory_limit: memory_limit.filter(|limit| *limit < UNLIMITED_MEMORY),
         memory_stats: group.read_table("memory.stat"),
         pids: group.read_number(&["pids.current"]).unwrap_or(0),
         pids_limit: group.read_number(&["pids.max"]),
@@ -95,28 +96,35 @@ pub fn usage(cgroup: &str) -> Usage {
 /// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
     // The mount table is not read, and no file is searched for: both cost more than reading the statistics.
-    let (root, is_unified) = (Path::new(ROOT), is_unified());
-    let read = |cgroup: &str| match cgroup.trim_start_matches('/') {
-        "" => BasicUsage::default(),
-        relative => BasicUsage::read(root, relative, is_unified),
-    };
-    cgroups.map(read).collect()
+    let is_unified = is_unified();
+
+    cgroups
+        .map(|cgroup| match cgroup.trim_start_matches('/') {
+            "" => BasicUsage::default(),
+            relative => BasicUsage::read(Path::new(ROOT), relative, is_unified),
+        })
+        .collect()
 }
 
 impl BasicUsage {
     /// Reads the usage of the cgroup at the path `relative` in the hierarchies below `root`.
     fn read(root: &Path, relative: &str, is_unified: bool) -> Self {
-        let group = |controller: &str| CgroupDirs(vec![root.join(controller).join(relative)]);
-        let (cpu, memory, usage_file) = if is_unified {
-            let micros = group("").read_entry("cpu.stat", &["usage_usec"]);
-            (micros.map(Duration::from_micros), group(""), "memory.current")
-        } else {
-            let nanos = group("cpuacct").read_number(&["cpuacct.usage"]);
-            (nanos.map(Duration::from_nanos), group("memory"), "memory.usage_in_bytes")
-        };
-        let used = memory.read_number(&[usage_file]).unwrap_or(0);
-        let inactive = memory.read_entry("memory.stat", &["total_inactive_file", "inactive_file"]);
-        Self { cpu: cpu.unwrap_or_default(), memory: used.saturating_sub(inactive.unwrap_or(0)) }
+        if is_unified {
+            let group = CgroupDirs(vec![root.join(relative)]);
+            let cpu = group.read_entry("cpu.stat", &["usage_usec"]).unwrap_or(0);
+            return Self {
+                cpu: Duration::from_micros(cpu),
+                memory: group.working_set("memory.current"),
+            };
+        }
+
+        let cpu_group = CgroupDirs(vec![root.join("cpuacct").join(relative)]);
+        let memory_group = CgroupDirs(vec![root.join("memory").join(relative)]);
+        let cpu = cpu_group.read_number(&["cpuacct.usage"]).unwrap_or(0);
+        Self {
+            cpu: Duration::from_nanos(cpu),
+            memory: memory_group.working_set("memory.usage_in_bytes"),
+        }
     }
 }
 
@@ -129,6 +137,7 @@ pub fn processes(cgroup: &str) -> Vec<i32> {
         pids.extend(text.lines().filter_map(|line| line.parse::<i32>().ok()));
         pending.extend(children(&directory));
     }
+
     // cgroup v1 lists each process once per hierarchy.
     pids.sort_unstable();
     pids.dedup();
@@ -140,14 +149,7 @@ struct CgroupDirs(Vec<PathBuf>);
 
 impl CgroupDirs {
     fn read(&self, name: &str) -> Option<String> {
-        let read = |directory: &PathBuf| {
-            let mut text = String::with_capacity(READ_SIZE);
-            let file = fs::File::open(directory.join(name)).ok()?;
-            // `take` prevents system calls for the size of the file, which the kernel reports as 0.
-            file.take(u64::MAX).read_to_string(&mut text).ok()?;
-            Some(text)
-        };
-        self.0.iter().find_map(read)
+        self.0.iter().find_map(|directory| read_control_file(&directory.join(name)))
     }
 
     /// Returns the value of the first file in `names` that contains a number.
@@ -162,23 +164,32 @@ impl CgroupDirs {
     /// Returns the value of the first key in `names` that exists in `file`.
     fn read_entry(&self, file: &str, names: &[&str]) -> Option<u64> {
         let table = self.read(file)?;
-        let find_value = |name: &&str| {
-            let number = |line: &str| line.strip_prefix(*name)?.strip_prefix(' ')?.parse().ok();
-            table.lines().find_map(number)
-        };
-        names.iter().find_map(find_value)
+        names.iter().find_map(|name| find_entry(&table, name))
+    }
+
+    /// Returns the memory usage in `usage_file` without the inactive file pages, in bytes.
+    fn working_set(&self, usage_file: &str) -> u64 {
+        let used = self.read_number(&[usage_file]).unwrap_or(0);
+        let inactive = self.read_entry("memory.stat", &["total_inactive_file", "inactive_file"]);
+        used.saturating_sub(inactive.unwrap_or(0))
     }
 
     /// Returns the total, user and system CPU time.
     fn cpu_times(&self) -> (Duration, Duration, Duration) {
-        let nanos = |name| self.read_number(&[name]).map(Duration::from_nanos);
-        if let Some(total) = nanos("cpuacct.usage") {
-            let read_time = |name| nanos(name).unwrap_or_default();
-            return (total, read_time("cpuacct.usage_user"), read_time("cpuacct.usage_sys"));
+        // cgroup v1 has one file for each time, in nanoseconds.
+        if let Some(total) = self.read_number(&["cpuacct.usage"]) {
+            let user = self.read_number(&["cpuacct.usage_user"]).unwrap_or(0);
+            let system = self.read_number(&["cpuacct.usage_sys"]).unwrap_or(0);
+            return (
+                Duration::from_nanos(total),
+                Duration::from_nanos(user),
+                Duration::from_nanos(system),
+            );
         }
+
         let stat = self.read_table("cpu.stat");
-        let read_time = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
-        (read_time("usage_usec"), read_time("user_usec"), read_time("system_usec"))
+        let time = |name| Duration::from_micros(stat.get(name).copied().unwrap_or(0));
+        (time("usage_usec"), time("user_usec"), time("system_usec"))
     }
 
     fn throttling(&self) -> Throttling {
@@ -187,6 +198,7 @@ impl CgroupDirs {
         Throttling {
             periods: value("nr_periods"),
             throttled_periods: value("nr_throttled"),
+            // cgroup v1 has the first entry, in nanoseconds, and cgroup v2 the second.
             throttled_nanos: value("throttled_time")
                 .max(value("throttled_usec").saturating_mul(1000)),
         }
@@ -202,23 +214,44 @@ impl CgroupDirs {
     }
 }
 
+fn read_control_file(path: &Path) -> Option<String> {
+    let file = fs::File::open(path).ok()?;
+    let mut text = String::with_capacity(READ_SIZE);
+    // `take` prevents system calls for the size of the file, which the kernel reports as 0.
+    file.take(u64::MAX).read_to_string(&mut text).ok()?;
+    Some(text)
+}
+
+/// Returns the value of the line `NAME VALUE` in `table`.
+fn find_entry(table: &str, name: &str) -> Option<u64> {
+    table.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
+/// Parses lines of the form `NAME VALUE`, and skips all others.
 fn parse_table(text: &str) -> BTreeMap<String, u64> {
-    let parse_line = |parse_line: &str| {
-        let (name, number) = parse_line.split_once(' ')?;
-        Some((name.to_owned(), number.trim().parse().ok()?))
-    };
-    text.lines().filter_map(parse_line).collect()
+    let mut table = BTreeMap::new();
+    for line in text.lines() {
+        if let Some((name, value)) = line.split_once(' ')
+            && let Ok(value) = value.trim().parse()
+        {
+            table.insert(name.to_owned(), value);
+        }
+    }
+    table
+}
+
+/// Parses `MAJOR:MINOR`.
+fn parse_device(text: &str) -> Option<(u64, u64)> {
+    let (major, minor) = text.split_once(':')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
 }
 
 /// Parses a cgroup v2 `io.stat` line: `8:0 rbytes=1 wbytes=2 …`.
 fn parse_io_stat(line: &str) -> Option<DiskUsage> {
     let mut fields = line.split(' ');
-    let (major, minor) = fields.next()?.split_once(':')?;
-    let mut usage = DiskUsage {
-        major: major.parse().ok()?,
-        minor: minor.parse().ok()?,
-        ..DiskUsage::default()
-    };
+    let (major, minor) = parse_device(fields.next()?)?;
+
+    let mut usage = DiskUsage { major, minor, ..DiskUsage::default() };
     for (name, number) in fields.filter_map(|field| field.split_once('=')) {
         match name {
             "rbytes" => usage.read_bytes = number.parse().ok()?,
@@ -235,12 +268,14 @@ fn parse_blkio_stat(text: &str) -> Vec<DiskUsage> {
     for line in text.lines() {
         let fields: Vec<&str> = line.split(' ').collect();
         let [device, kind, number] = fields[..] else { continue };
-        let numbers = device.split_once(':').and_then(|(major, minor)| {
-            Some((major.parse().ok()?, minor.parse().ok()?, number.parse().ok()?))
+        let Some((major, minor)) = parse_device(device) else { continue };
+        let Ok(number) = number.parse() else { continue };
+
+        let usage = by_device.entry((major, minor)).or_insert(DiskUsage {
+            major,
+            minor,
+            ..DiskUsage::default()
         });
-        let Some((major, minor, number)) = numbers else { continue };
-        let usage = by_device.entry((major, minor)).or_default();
-        (usage.major, usage.minor) = (major, minor);
         match kind {
             "Read" => usage.read_bytes = number,
             "Write" => usage.written_bytes = number,

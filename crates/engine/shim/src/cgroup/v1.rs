@@ -34,24 +34,37 @@ pub struct Hierarchies(Vec<(String, PathBuf)>);
 impl Hierarchies {
     /// Returns the locations of `cgroup`, which does not have to exist.
     pub fn of(cgroup: &str) -> Self {
-        let locate = |mount: PathBuf| {
-            let names = mount.file_name()?.to_str()?.to_owned();
-            let is_managed = names.split(',').any(|name| CONTROLLERS.contains(&name));
-            is_managed.then(|| (names, mount.join(cgroup.trim_start_matches('/'))))
-        };
-        Self(mount_points().into_iter().filter_map(locate).collect())
+        let mut groups = Vec::new();
+        for mount in mount_points() {
+            let Some(controllers) = mount.file_name().and_then(|name| name.to_str()) else {
+                continue;
+            };
+            if controllers.split(',').any(|name| CONTROLLERS.contains(&name)) {
+                groups.push((controllers.to_owned(), mount.join(cgroup.trim_start_matches('/'))));
+            }
+        }
+        Self(groups)
     }
 
     /// Creates the cgroups and their ancestors.
     pub fn create(&self) -> io::Result<()> {
-        self.0.iter().try_for_each(|(_, group)| fs::create_dir_all(group))?;
-        let Some(cpuset) = self.find("cpuset") else { return Ok(()) };
-        ["cpuset.cpus", "cpuset.mems"].iter().try_for_each(|file| inherit(cpuset, file).map(drop))
+        for (_, group) in &self.0 {
+            fs::create_dir_all(group)?;
+        }
+
+        if let Some(cpuset) = self.find("cpuset") {
+            inherit(cpuset, "cpuset.cpus")?;
+            inherit(cpuset, "cpuset.mems")?;
+        }
+        Ok(())
     }
 
     /// Moves the calling thread into the cgroups. Moving any other thread, or a process, waits for an RCU grace period.
     pub fn enter(&self) -> io::Result<()> {
-        self.0.iter().try_for_each(|(_, group)| write(group, super::TASKS_FILE, 0))
+        for (_, group) in &self.0 {
+            write(group, super::TASKS_FILE, 0)?;
+        }
+        Ok(())
     }
 
     /// Writes the specified limits. Fails if the controller of one of them is not mounted.
@@ -81,6 +94,7 @@ impl Hierarchies {
         let limit = memory.limit;
         let swap = memory.limit_with_swap;
         match self.set(MEMORY_LIMIT, limit) {
+            Ok(()) => self.set(SWAP_LIMIT, swap)?,
             // The limit must not exceed the limit for memory plus swap, so that one has to be raised first.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && swap.is_some() => {
                 self.set(SWAP_LIMIT, swap)?;
@@ -90,8 +104,9 @@ impl Hierarchies {
                 let message = format!("{error}: the container uses more memory than the new limit");
                 return Err(io::Error::new(error.kind(), message));
             }
-            result => result.and_then(|()| self.set(SWAP_LIMIT, swap))?,
+            Err(error) => return Err(error),
         }
+
         self.set("memory.soft_limit_in_bytes", memory.reservation)?;
         self.set("memory.oom_control", Some(u8::from(memory.disables_oom_killer)))?;
         self.set("memory.swappiness", memory.swappiness)
@@ -101,8 +116,10 @@ impl Hierarchies {
     fn set(&self, file: &str, value: Option<impl Display>) -> io::Result<()> {
         let Some(value) = value else { return Ok(()) };
         let controller = file.split('.').next().unwrap_or_default();
-        let missing = || io::Error::other(format!("the {controller} controller is not mounted"));
-        write(self.find(controller).ok_or_else(missing)?, file, value)
+        let Some(group) = self.find(controller) else {
+            return Err(io::Error::other(format!("the {controller} controller is not mounted")));
+        };
+        write(group, file, value)
     }
 
     fn find(&self, controller: &str) -> Option<&Path> {
@@ -114,9 +131,14 @@ impl Hierarchies {
 /// Copies the parent's value to an empty cpuset file, because an empty cpuset accepts no processes. Returns the value.
 fn inherit(group: &Path, file: &str) -> io::Result<String> {
     let value = fs::read_to_string(group.join(file))?;
-    let Some(parent) = group.parent().filter(|_| value.trim().is_empty()) else { return Ok(value) };
-    let value = inherit(parent, file)?;
-    write(group, file, &value).map(|()| value)
+    if !value.trim().is_empty() {
+        return Ok(value);
+    }
+    let Some(parent) = group.parent() else { return Ok(value) };
+
+    let inherited = inherit(parent, file)?;
+    write(group, file, &inherited)?;
+    Ok(inherited)
 }
 
 #[cfg(test)]

@@ -68,10 +68,13 @@ impl Cursor {
         let mut position = None;
         let mut tail = TailScan { remaining: lines, ..TailScan::default() };
         let mut decoder = Decoder::default();
+
         for segment in Segment::list(dir).into_iter().rev() {
             let Ok(file) = File::open(segment.path(dir)) else { break };
             let mut end = file.metadata()?.len();
+            // If no line matches, the cursor starts at the end of the newest segment.
             position.get_or_insert(Position::new(segment, end));
+
             while end > 0 && !tail.is_complete() {
                 let record = decoder.record_before(&file, end)?;
                 end -= record.size;
@@ -79,6 +82,7 @@ impl Cursor {
                     position = Some(Position::new(segment, end));
                 }
             }
+
             if tail.is_complete() {
                 break;
             }
@@ -96,7 +100,11 @@ impl Cursor {
         // Check before reading: once a newer segment exists, this segment is immutable.
         let next = Segment::list(dir).into_iter().find(|other| *other > self.position.segment);
         let mut batch = self.read_segment(dir, max_bytes)?;
-        if let Some(next) = next.filter(|_| !batch.has_more) {
+
+        if let Some(next) = next
+            && !batch.has_more
+        {
+            // A batch belongs to one segment, so the cursor moves on only after an empty one.
             if batch.lines.is_empty() {
                 *self = Self::new(Position::new(next, 0));
             }
@@ -106,7 +114,8 @@ impl Cursor {
     }
 
     fn read_segment(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
-        let (position, mut batch) = (&mut self.position, Batch::default());
+        let position = &mut self.position;
+        let mut batch = Batch::default();
         let file = match &mut self.file {
             Some(file) => file,
             unopened @ None => match File::open(position.segment.path(dir)) {
@@ -115,10 +124,12 @@ impl Cursor {
                 Err(error) => return Err(error),
             },
         };
+
         // Users truncate `LogPath` to clear a log.
         if file.metadata()?.len() < position.offset {
             position.offset = 0;
         }
+
         let end = file.seek(SeekFrom::Start(position.offset))?.saturating_add(max_bytes);
         let mut reader = BufReader::with_capacity(BUFFER_SIZE, file);
         let mut decoder = Decoder::default();
@@ -155,15 +166,26 @@ impl TailScan {
     /// Processes the preceding record and returns whether it is part of the tail.
     fn visit(&mut self, record: &LogLine, is_match: bool) -> bool {
         let stream = record.stream as usize;
-        let is_last = !std::mem::replace(&mut self.has_records[stream], true);
-        let ends_line = is_last || !record.is_fragment();
-        let included =
-            is_match && if ends_line { self.remaining > 0 } else { self.may_start_earlier[stream] };
+        let is_newest = !self.has_records[stream];
+        self.has_records[stream] = true;
+        let ends_line = is_newest || !record.is_fragment();
+
+        let is_included = if !is_match {
+            false
+        } else if ends_line {
+            self.remaining > 0
+        } else {
+            // A fragment belongs to the tail if the end of its line does.
+            self.may_start_earlier[stream]
+        };
+
         if is_match {
-            self.may_start_earlier[stream] = included;
-            self.remaining -= u64::from(included && ends_line);
+            self.may_start_earlier[stream] = is_included;
         }
-        self.skipped = if included { 0 } else { self.skipped + 1 };
-        included
+        if is_included && ends_line {
+            self.remaining -= 1;
+        }
+        self.skipped = if is_included { 0 } else { self.skipped + 1 };
+        is_included
     }
 }

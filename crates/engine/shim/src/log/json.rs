@@ -30,8 +30,10 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub fn new(attributes: &BTreeMap<String, String>) -> Self {
-        let object = serde_json::to_string(attributes).ok().filter(|_| !attributes.is_empty());
-        let attributes = object.map(|object| format!(",\"attrs\":{object}")).unwrap_or_default();
+        let attributes = match serde_json::to_string(attributes) {
+            Ok(object) if !attributes.is_empty() => format!(",\"attrs\":{object}"),
+            _ => String::new(),
+        };
         Self { attributes, time: None }
     }
 
@@ -49,18 +51,22 @@ impl Encoder {
         // Writing a string to a vector cannot fail.
         let _ = serde_json::to_writer(&mut *out, &*text);
         if !partial {
+            // Insert the newline before the closing quote.
             out.pop();
             out.extend_from_slice(b"\\n\"");
         }
+
         out.extend_from_slice(match stream {
             LogStream::Stdout => b",\"stream\":\"stdout\"",
             LogStream::Stderr => b",\"stream\":\"stderr\"",
             LogStream::Engine => b",\"stream\":\"stderr\",\"notice\":true",
         });
+        // The conversion copies the data only if it has to replace invalid UTF-8.
         if matches!(text, Cow::Owned(_)) {
             out.extend_from_slice(format!(",\"raw\":\"{}\"", hex::encode(data)).as_bytes());
         }
         out.extend_from_slice(self.attributes.as_bytes());
+
         self.time.take_if(|(cached, _)| *cached != time);
         let (_, suffix) = self.time.get_or_insert_with(|| {
             let timestamp = Timestamp::from_nanosecond(time.into()).unwrap_or_default();
@@ -104,6 +110,8 @@ impl Decoder {
         loop {
             self.buffer.resize(window as usize, 0);
             file.read_exact_at(&mut self.buffer, end - window)?;
+
+            // The last byte is the record's own newline.
             let newline = memrchr(b'\n', &self.buffer[..self.buffer.len() - 1]);
             if newline.is_some() || window == limit {
                 let start = newline.map_or(0, |index| index + 1);
@@ -116,18 +124,23 @@ impl Decoder {
     /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can cause.
     fn decode(&mut self, start: usize) -> Option<LogLine> {
         let fields: Fields<'_> = serde_json::from_slice(&self.buffer[start..]).ok()?;
+
         let time = match &self.time {
             Some((text, time)) if text == fields.time => *time,
             _ => {
                 let time = fields.time.parse::<Timestamp>().ok()?.as_nanosecond();
-                self.time.insert((fields.time.to_owned(), time.try_into().ok()?)).1
+                let time = u64::try_from(time).ok()?;
+                self.time = Some((fields.time.to_owned(), time));
+                time
             }
         };
+
         let stream = match fields.stream {
             _ if fields.notice => LogStream::Engine,
             "stderr" => LogStream::Stderr,
             _ => LogStream::Stdout,
         };
+
         let mut data = fields.log.into_bytes();
         let partial = data.pop_if(|last| *last == b'\n').is_none();
         if let Some(raw) = fields.raw {

@@ -51,14 +51,17 @@ pub(super) fn link(segment: &Path, path: &Path) -> io::Result<()> {
 
 /// Renames `path` to `path.1`, `path.1` to `path.2` and so on. The file after `path.{count}` is deleted.
 pub(super) fn rotate(path: &Path, count: usize) {
-    let numbered = |number: usize| match number {
-        0 => path.to_owned(),
-        _ => path.with_added_extension(number.to_string()),
-    };
     // Users delete these files to free disk space, so any of them may be missing. Other errors must not stop logging either.
     // They cost a log shipper one rotated file, but not the engine's readers, which open the segments.
-    let _ = fs::remove_file(numbered(count));
+    let _ = fs::remove_file(rotated_path(path, count));
     for number in (0..count).rev() {
-        let _ = fs::rename(numbered(number), numbered(number + 1));
+        let _ = fs::rename(rotated_path(path, number), rotated_path(path, number + 1));
+    }
+}
+
+fn rotated_path(path: &Path, number: usize) -> PathBuf {
+    match number {
+        0 => path.to_owned(),
+        _ => path.with_added_extension(number.to_string()),
     }
 }

@@ -24,6 +24,7 @@ impl LineSplitter {
             self.emit_record(last, false, now, log);
             bytes = &bytes[end + 1..];
         }
+
         let remainder = self.emit_full_records(bytes, now, log);
         self.pending.extend_from_slice(remainder);
     }

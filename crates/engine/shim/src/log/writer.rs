@@ -83,20 +83,24 @@ impl Writer {
         if self.max_size == 0 {
             return;
         }
+
         let output_size = data.len() as u64 + u64::from(!partial);
         if self.is_under_disk_pressure(now) {
             self.dropped_bytes += output_size;
             return;
         }
+
         if self.buffer.is_empty() && self.segment_size >= self.max_size {
             self.rotate();
         }
         if self.buffer.is_empty() && self.dropped_bytes > self.reported_bytes {
             self.report_dropped(now);
         }
+
         self.encoder.encode(&mut self.buffer, now, stream, partial, data);
         self.buffered_records += 1;
         self.buffered_output += output_size;
+
         let is_segment_full = self.segment_size + self.buffer.len() as u64 >= self.max_size;
         if is_segment_full || self.buffer.len() >= BUFFER_SIZE {
             self.flush();
@@ -112,7 +116,9 @@ impl Writer {
         } else {
             self.dropped_bytes += self.buffered_output;
         }
-        (self.buffered_records, self.buffered_output) = (0, 0);
+
+        self.buffered_records = 0;
+        self.buffered_output = 0;
         self.buffer.clear();
         self.buffer.shrink_to(2 * BUFFER_SIZE);
         is_written
@@ -146,6 +152,7 @@ impl Writer {
         if file.write_all(&self.buffer).is_ok() {
             return true;
         }
+
         // Remove the incomplete record. The file is shorter than expected if a user has truncated it.
         if file.metadata().is_ok_and(|metadata| metadata.len() > self.segment_size) {
             let _ = file.set_len(self.segment_size);
@@ -164,31 +171,39 @@ impl Writer {
             options.custom_flags(libc::O_NOFOLLOW);
             file = json_file::link(&path, link).and_then(|()| options.open(link)).unwrap_or(file);
         }
+
         self.segment_size = file.metadata()?.len();
         self.segment_records = (self.segment_size == 0).then_some(0);
-        let mut last = [b'\n'];
-        if let Some(offset) = self.segment_size.checked_sub(1) {
-            file.read_exact_at(&mut last, offset)?;
-        }
-        // Terminate a record that a power loss has cut off, so that it does not corrupt the next one.
-        if last != [b'\n'] {
-            self.segment_size += file.write(b"\n")? as u64;
+
+        // Terminate a record that a power loss has cut off, so that it does not corrupt the next.
+        if self.segment_size > 0 {
+            let mut last_byte = [0];
+            file.read_exact_at(&mut last_byte, self.segment_size - 1)?;
+            if last_byte != [b'\n'] {
+                self.segment_size += file.write(b"\n")? as u64;
+            }
         }
         Ok(file)
     }
 
     fn rotate(&mut self) {
-        let count = || count_lines(&self.segment.path(&self.dir)).unwrap_or(0);
-        let records = self.segment_records.unwrap_or_else(count);
+        let records = match self.segment_records {
+            Some(records) => records,
+            None => count_lines(&self.segment.path(&self.dir)).unwrap_or(0),
+        };
         self.segment = Segment(self.segment.first_record() + records.max(1));
+
+        // The new segment counts toward `max_files`.
         let segments = Segment::list(&self.dir);
         let excess = segments.len().saturating_sub(self.max_files as usize - 1);
         if let Some(path) = &self.json_file {
             json_file::rotate(path, segments.len() - excess);
         }
+
         self.segment_size = 0;
         // Create the new segment first: it carries the record count, which must survive a crash.
         self.file = self.open_segment().ok();
+
         for segment in &segments[..excess] {
             // A failed removal is retried on the next rotation.
             let _ = fs::remove_file(segment.path(&self.dir));

@@ -51,31 +51,41 @@ pub fn expand(device: &Device) -> Vec<Device> {
     if !device.source.is_dir() {
         return vec![device.clone()];
     }
-    let child = |source: PathBuf| {
-        let target = device.target.join(source.strip_prefix(&device.source).ok()?);
-        Some(Device { source, target, ..device.clone() })
-    };
-    find_nodes(&device.source, &[]).into_iter().filter_map(child).collect()
+
+    let mut devices = Vec::new();
+    for source in find_nodes(&device.source, &[]) {
+        let Ok(relative) = source.strip_prefix(&device.source) else { continue };
+        let target = device.target.join(relative);
+        devices.push(Device { source, target, ..device.clone() });
+    }
+    devices
 }
 
 /// Returns the default rules plus the rules for the container's devices.
 pub fn rules(devices: &Devices) -> Vec<Rule> {
-    let all = |kind| Rule { kind, major: None, minor: None, access: "rwm" };
-    match devices {
-        Devices::All(_) => vec![all('c'), all('b')],
-        Devices::Some(listed, rules) => {
-            let listed = listed.iter().flat_map(expand).filter_map(|device| device_rule(&device));
-            let extra = listed.chain(rules.iter().flat_map(expand_rule));
-            DEFAULT_RULES.iter().copied().chain(extra).collect()
-        }
+    let Devices::Some(listed, requested_rules) = devices else {
+        return vec![
+            Rule { kind: 'c', major: None, minor: None, access: "rwm" },
+            Rule { kind: 'b', major: None, minor: None, access: "rwm" },
+        ];
+    };
+
+    let mut rules = DEFAULT_RULES.to_vec();
+    for device in listed.iter().flat_map(expand) {
+        rules.extend(device_rule(&device));
     }
+    rules.extend(requested_rules.iter().flat_map(expand_rule));
+    rules
 }
 
 /// Normalizes an access string to the kernel's order. Returns `None` if it is empty or contains an invalid flag.
 pub fn normalize_access(flags: &str) -> Option<&'static str> {
-    let is_valid = !flags.is_empty() && flags.chars().all(|flag| "rwm".contains(flag));
-    let is_same = |mode: &&str| "rwm".chars().all(|l| mode.contains(l) == flags.contains(l));
-    ACCESS_MODES.into_iter().find(is_same).filter(|_| is_valid)
+    if !flags.chars().all(|flag| "rwm".contains(flag)) {
+        return None;
+    }
+
+    let ordered: String = "rwm".chars().filter(|flag| flags.contains(*flag)).collect();
+    ACCESS_MODES.into_iter().find(|mode| *mode == ordered)
 }
 
 fn device_rule(device: &Device) -> Option<Rule> {
@@ -102,22 +112,37 @@ pub struct DeviceNode {
 /// unspecified and the source is not a device.
 pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     let requested = &device.file;
-    let metadata = fs::metadata(&device.source).ok();
-    let metadata = metadata.filter(|metadata| {
-        metadata.file_type().is_block_device() || metadata.file_type().is_char_device()
-    });
-    let host_device = metadata.as_ref().map(|metadata| {
-        let kind = if metadata.file_type().is_block_device() { 'b' } else { 'c' };
-        (kind, major_minor(metadata.rdev()))
-    });
+    let host = host_node(&device.source);
+    let host = host.as_ref();
+
+    let mode = requested.mode.or(host.map(|node| node.mode)).unwrap_or(0o666);
     Some(DeviceNode {
-        kind: requested.kind.or(host_device.map(|(kind, _)| kind))?,
-        major: requested.major.or(host_device.map(|(_, (major, _))| major))?,
-        minor: requested.minor.or(host_device.map(|(_, (_, minor))| minor))?,
-        mode: requested.mode.or(metadata.as_ref().map(|metadata| metadata.mode())).unwrap_or(0o666)
-            & 0o7777,
-        uid: requested.uid.or(metadata.as_ref().map(|metadata| metadata.uid())).unwrap_or(0),
-        gid: requested.gid.or(metadata.as_ref().map(|metadata| metadata.gid())).unwrap_or(0),
+        kind: requested.kind.or(host.map(|node| node.kind))?,
+        major: requested.major.or(host.map(|node| node.major))?,
+        minor: requested.minor.or(host.map(|node| node.minor))?,
+        mode: mode & 0o7777,
+        uid: requested.uid.or(host.map(|node| node.uid)).unwrap_or(0),
+        gid: requested.gid.or(host.map(|node| node.gid)).unwrap_or(0),
+    })
+}
+
+/// Returns the attributes of the host's device at `path`, or `None` if it is not a device.
+fn host_node(path: &Path) -> Option<DeviceNode> {
+    let metadata = fs::metadata(path).ok()?;
+    let kind = match metadata.file_type() {
+        kind if kind.is_block_device() => 'b',
+        kind if kind.is_char_device() => 'c',
+        _ => return None,
+    };
+
+    let (major, minor) = major_minor(metadata.rdev());
+    Some(DeviceNode {
+        kind,
+        major,
+        minor,
+        mode: metadata.mode(),
+        uid: metadata.uid(),
+        gid: metadata.gid(),
     })
 }
 
@@ -131,21 +156,28 @@ const EXCLUDED_ENTRIES: [&str; 6] = ["pts", "shm", "mqueue", "fd", "console", "p
 
 /// Returns all host devices except the ones that every container already has.
 pub fn host_devices() -> Vec<Device> {
-    let device = |path: PathBuf| {
-        let (target, access) = (path.clone(), "rwm".to_owned());
-        Device { source: path, target, access, file: DeviceFile::default() }
-    };
     let excluded = [EXCLUDED_ENTRIES, DEFAULT_DEVICES].concat();
-    find_nodes(Path::new("/dev"), &excluded).into_iter().map(device).collect()
+    find_nodes(Path::new("/dev"), &excluded)
+        .into_iter()
+        .map(|path| Device {
+            source: path.clone(),
+            target: path,
+            access: "rwm".to_owned(),
+            file: DeviceFile::default(),
+        })
+        .collect()
 }
 
 /// Returns the device nodes below `root`. Skips symlinks and the entries named in `excluded`.
 fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
-    let (mut nodes, mut dirs) = (Vec::new(), vec![root.to_owned()]);
+    let mut nodes = Vec::new();
+    let mut dirs = vec![root.to_owned()];
     while let Some(dir) = dirs.pop() {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            if excluded.iter().any(|name| entry.file_name() == *name) {
+                continue;
+            }
             match entry.file_type() {
-                _ if excluded.iter().any(|name| entry.file_name() == *name) => {}
                 Ok(kind) if kind.is_dir() => dirs.push(entry.path()),
                 Ok(kind) if kind.is_char_device() || kind.is_block_device() => {
                     nodes.push(entry.path());
@@ -161,8 +193,7 @@ fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
 fn expand_rule(rule: &DeviceRule) -> Vec<Rule> {
     let kinds: &[char] = if rule.kind == 'a' { &['c', 'b'] } else { &[rule.kind] };
     let Some(access) = normalize_access(&rule.access) else { return Vec::new() };
-    let for_kind = |kind: &char| Rule { kind: *kind, major: rule.major, minor: rule.minor, access };
-    kinds.iter().map(for_kind).collect()
+    kinds.iter().map(|&kind| Rule { kind, major: rule.major, minor: rule.minor, access }).collect()
 }
 
 #[cfg(test)]

@@ -111,6 +111,7 @@ pub type AllowRule = (&'static str, Option<Condition>);
 /// cannot inspect the `clone3` flags, which are passed by pointer; `ENOSYS` causes C libraries to fall back to `clone`.
 pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
     let has_capability = |name: &str| capabilities.iter().any(|capability| capability == name);
+
     let mut rules: Vec<AllowRule> =
         ALWAYS_ALLOWED.split_whitespace().map(|name| (name, None)).collect();
     for (capability, names) in BY_CAPABILITY {
@@ -118,11 +119,14 @@ pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
             rules.extend(names.split_whitespace().map(|name| (name, None)));
         }
     }
-    rules.extend(
-        PERSONALITIES.iter().map(|value| ("personality", Some(Condition::Equal(0, *value)))),
-    );
-    let family = |(mask, value): &(u64, u64)| Condition::Masked(0, *mask, *value);
-    rules.extend(ALLOWED_FAMILIES.iter().map(|bits| ("socket", Some(family(bits)))));
+
+    for &persona in PERSONALITIES {
+        rules.push(("personality", Some(Condition::Equal(0, persona))));
+    }
+    for &(mask, value) in ALLOWED_FAMILIES {
+        rules.push(("socket", Some(Condition::Masked(0, mask, value))));
+    }
+
     let has_sys_admin = has_capability("CAP_SYS_ADMIN");
     if !has_sys_admin {
         rules.push(("clone", Some(Condition::Masked(0, CLONE_NAMESPACES, 0))));

@@ -1,5 +1,7 @@
 //! Process capabilities; see capabilities(7).
 
+use std::io;
+
 use crate::profile::ALL_CAPABILITIES;
 
 /// `_LINUX_CAPABILITY_VERSION_3`, which stores each set in two 32-bit values.
@@ -20,21 +22,32 @@ struct CapData {
     inheritable: u32,
 }
 
+impl CapData {
+    fn effective_and_permitted(bits: u32) -> Self {
+        Self { effective: bits, permitted: bits, inheritable: 0 }
+    }
+}
+
 /// Converts capability names to a kernel bit mask.
 pub fn to_mask(names: &[String]) -> u64 {
-    let bit = |name: &String| ALL_CAPABILITIES.iter().position(|cap| cap == name);
-    names.iter().filter_map(bit).fold(0, |mask, number| mask | 1 << number)
+    let mut mask = 0;
+    for name in names {
+        if let Some(number) = ALL_CAPABILITIES.iter().position(|known| known == name) {
+            mask |= 1 << number;
+        }
+    }
+    mask
 }
 
 /// Sets the effective and permitted capabilities of this process.
-pub fn set(mask: u64) -> Result<(), ()> {
+pub fn set(mask: u64) -> io::Result<()> {
     let header = Header { version: CAPABILITY_VERSION, pid: 0 };
-    let cap_data = |bits: u32| CapData { effective: bits, permitted: bits, inheritable: 0 };
-    let data = [cap_data(mask as u32), cap_data((mask >> u32::BITS) as u32)];
+    let data = [mask as u32, (mask >> u32::BITS) as u32].map(CapData::effective_and_permitted);
+
     // SAFETY: `header` and `data` match the version 3 layout and outlive the call.
     let result =
         unsafe { libc::syscall(libc::SYS_capset, std::ptr::from_ref(&header), data.as_ptr()) };
-    if result == 0 { Ok(()) } else { Err(()) }
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Permanently drops all capabilities.
@@ -50,6 +63,7 @@ pub fn restrict_bounding_set(mask: u64) {
         // SAFETY: the call takes only integers. Unknown capability numbers fail harmlessly.
         unsafe { libc::prctl(libc::PR_CAPBSET_DROP, number, 0, 0, 0) };
     }
+
     // SAFETY: the call takes only integers. It clears all ambient capabilities.
     unsafe { libc::prctl(libc::PR_CAP_AMBIENT, libc::PR_CAP_AMBIENT_CLEAR_ALL, 0, 0, 0) };
 }

@@ -3,7 +3,7 @@
 //! A child of the shim joins the container's cgroup and namespaces, applies the same confinement as the main process,
 //! and forks again. The new process executes the command and is reparented to the shim, which reports its exit status.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::Read;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
@@ -26,9 +26,10 @@ use super::status::{exit, exit_with_failure};
 use super::stdio::{ChildStdio, ParentStdio, pipes, receive_terminal};
 use super::user::{self, CurrentRoot};
 use super::user_namespace::check_user;
-use super::{failure, files, seccomp, stdio, terminal};
+use super::{failure, files, read_plan, seccomp, stdio, terminal};
 use crate::apparmor;
-use crate::plan::{Plan, SeccompFilter, file};
+use crate::error::{Context, OperationError};
+use crate::plan::{Plan, SeccompFilter};
 use crate::profile;
 use crate::wire::{Command, Failure, FileAction, StreamOptions, TerminalSize, UNKNOWN_USER_CODE};
 
@@ -76,16 +77,18 @@ pub fn spawn(
 ) -> Result<SpawnedExec, Failure> {
     let terminal_size = streams.and_then(|streams| streams.terminal);
     if terminal_size.is_some() {
-        let (child_stdio, socket) = stdio::terminal_socket().map_err(failure)?;
+        let (child_stdio, socket) = stdio::terminal_socket()?;
         let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
-        let streams = receive_terminal(&socket).ok_or_else(|| {
+        let Some(streams) = receive_terminal(&socket) else {
             let _ = kill(pid, Signal::SIGKILL);
-            failure("failed to receive the exec terminal")
-        })?;
+            return Err(failure("failed to receive the exec terminal"));
+        };
         return Ok(SpawnedExec { pid, status_pipe, streams });
     }
+
     let with_input = streams.is_some_and(|streams| streams.stdin);
-    let (child_stdio, streams) = pipes(with_input, streams.is_some()).map_err(failure)?;
+    let separate_stderr = streams.is_some();
+    let (child_stdio, streams) = pipes(with_input, separate_stderr)?;
     let (pid, status_pipe) = start(target, kind, child_stdio, terminal_size)?;
     Ok(SpawnedExec { pid, status_pipe, streams })
 }
@@ -97,41 +100,43 @@ fn start(
     child_stdio: ChildStdio,
     terminal_size: Option<TerminalSize>,
 ) -> Result<(Pid, OwnedFd), Failure> {
-    let (status, status_write) = pipe().map_err(failure)?;
-    let (pid_read, pid_write) = pipe().map_err(failure)?;
+    let (status, status_write) = pipe()?;
+    let (pid_read, pid_write) = pipe()?;
+
     // SAFETY: this process is single-threaded, so the child can safely allocate.
-    let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
+    let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
             let [stdin, stdout, stderr] = &child_stdio;
             let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier_socket];
             let is_privileged = matches!(kind, ExecKind::Command(command) if command.privileged);
-            match (join_container(target, is_privileged, fds), kind) {
-                (Err(err), _) => exit_with_failure(status_write.as_raw_fd(), &err),
-                (Ok((plan, confinement)), ExecKind::Command(command)) => {
+            let (plan, confinement) = join_container(target, is_privileged, fds)
+                .unwrap_or_else(|err| exit_with_failure(status_write.as_raw_fd(), &err));
+
+            match kind {
+                ExecKind::Command(command) => {
                     exec_command(&plan, command, terminal_size, &confinement)
                 }
-                (Ok((_, confinement)), ExecKind::Files(action)) => {
-                    run_file_action(action, confinement)
-                }
+                ExecKind::Files(action) => run_file_action(action, confinement),
             }
         }
         ForkResult::Parent { child } => child,
     };
     drop((child_stdio, status_write, pid_write));
+
     let polled = poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
-    // Once the poll returns, the helper has either finished or is stuck, so it is safe to kill.
-    let kill_helper = || kill(helper, Signal::SIGKILL);
     if polled != Ok(1) {
-        let _ = kill_helper();
+        let _ = kill(helper, Signal::SIGKILL);
         return Err(failure("command did not start within 10 seconds"));
     }
+
     let mut pid = [0; 4];
     // Do not block: a container process may have obtained the pipe and written a short value.
     if set_nonblocking(&pid_read).is_err() || File::from(pid_read).read_exact(&mut pid).is_err() {
         return Err(reported_failure(status));
     }
-    // Once the helper exits, the exec process is reparented to the shim.
-    let _ = kill_helper().and_then(|()| waitpid(helper, None));
+
+    // The helper has done its work. Once it is gone, the exec process is reparented to the shim.
+    let _ = kill(helper, Signal::SIGKILL).and_then(|()| waitpid(helper, None));
     let pid = Pid::from_raw(i32::from_le_bytes(pid));
     if !is_child(pid) {
         return Err(failure("exec process is not a child of the shim"));
@@ -142,25 +147,32 @@ fn start(
 /// Fails with [`UNKNOWN_USER_CODE`] if `name` cannot be resolved in the container. The account files are untrusted, so a child
 /// process reads them from within the container's cgroup and namespaces.
 pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> {
-    let (status, status_write) = pipe().map_err(failure)?;
+    let (status, status_write) = pipe()?;
+
     // SAFETY: this process is single-threaded, so the child can safely allocate.
-    let helper = match unsafe { nix::unistd::fork() }.map_err(|e| failure(format!("fork: {e}")))? {
+    let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
+            // The helper needs no other descriptor, so the status pipe fills all positions.
             if let Err(err) = join_container(target, false, [&status_write; 6]) {
                 exit_with_failure(status_write.as_raw_fd(), &err);
             }
-            if let Err(message) = user::resolve(&CurrentRoot, name, &[]) {
-                exit_with_failure(STATUS_FD, &Failure { message, code: UNKNOWN_USER_CODE });
+            if let Err(error) = user::resolve(&CurrentRoot, name, &[]) {
+                let failure = Failure { message: error.to_string(), code: UNKNOWN_USER_CODE };
+                exit_with_failure(STATUS_FD, &failure);
             }
             exit(0)
         }
         ForkResult::Parent { child } => child,
     };
     drop(status_write);
+
     // On a timeout, the error is reported when the command starts.
     let _ = poll(&mut [PollFd::new(status.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
     let _ = kill(helper, Signal::SIGKILL);
-    serde_json::from_str(&read_available(status)).map_or(Ok(()), Err)
+    match serde_json::from_str(&read_available(status)) {
+        Ok(failure) => Err(failure),
+        Err(_) => Ok(()),
+    }
 }
 
 /// Returns whether `pid` is a child of the shim. A container process with ptrace permission could obtain the pipe and
@@ -172,8 +184,8 @@ fn is_child(pid: Pid) -> bool {
 
 /// Reads the failure from the status pipe, falling back to a generic error.
 fn reported_failure(status: OwnedFd) -> Failure {
-    let failed = |_| failure("failed to start command");
-    serde_json::from_str(&read_available(status)).unwrap_or_else(failed)
+    serde_json::from_str(&read_available(status))
+        .unwrap_or_else(|_| failure("failed to start command"))
 }
 
 /// Joins the container's cgroup and namespaces. This process remains invisible to the container because only its
@@ -188,26 +200,26 @@ fn join_container(
     reset_signals();
     // Prevent container processes from tracing this process and its child.
     let _ = nix::sys::prctl::set_dumpable(false);
-    let text = fs::read(target.dir.join(file::PLAN))
-        .map_err(|e| failure(format!("failed to read plan: {e}")))?;
-    let mut plan: Plan =
-        serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
+
+    let mut plan: Plan = read_plan(target.dir)?;
     // The last entry of a name takes effect, and this copy of the plan is never stored.
     plan.env.append(&mut secrets::stored_env().map_err(failure)?.0);
+
     let capabilities =
         if is_privileged { profile::available_capabilities() } else { plan.capabilities.clone() };
     let confinement = Confinement {
-        filter: seccomp::compiled_filter(&plan, &capabilities).map_err(failure)?,
+        filter: seccomp::compiled_filter(&plan, &capabilities)?,
         capabilities,
         no_new_privileges: plan.no_new_privileges,
         notifier_socket: seccomp::needs_notifier(&plan).then_some(NOTIFIER_FD),
     };
-    crate::cgroup::join(&plan.cgroup, target.init_pid.as_raw())
-        .map_err(|e| failure(format!("failed to join cgroup: {e}")))?;
+
+    crate::cgroup::join(&plan.cgroup, target.init_pid.as_raw()).context("failed to join cgroup")?;
     set_oom_score(plan.oom_score_adj)?;
     for limit in &plan.ulimits {
         set_ulimit(limit)?;
     }
+
     if plan.id_map.is_some() {
         // Allow the container's root user to open /dev/stdout and change its owner.
         let (uid, gid) = plan.to_host_owner(0, 0);
@@ -215,9 +227,9 @@ fn join_container(
             let _ = fchown(stream, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
         }
     }
+
     join_namespaces(&plan, target.init_pid)?;
-    renumber_descriptors(fds)
-        .map_err(|e| failure(format!("failed to renumber file descriptors: {e}")))?;
+    renumber_descriptors(fds).context("failed to renumber file descriptors")?;
     Ok((plan, confinement))
 }
 
@@ -231,6 +243,7 @@ fn renumber_descriptors(fds: [&OwnedFd; 6]) -> nix::Result<()> {
         // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
         Errno::result(unsafe { libc::dup3(from?, target, flags) })?;
     }
+
     // SAFETY: the descriptors are no longer in use, and this process exits without running destructors.
     let closed = unsafe { libc::syscall(libc::SYS_close_range, count, u32::MAX, 0_u32) };
     Errno::result(closed).map(drop)
@@ -246,22 +259,32 @@ fn exec_command(
 ) -> ! {
     // The terminal is owned by the user that opens it. In a user namespace, the container's root can change its owner,
     // but this process, which is still host root, cannot.
-    if let Some(Err(err)) = terminal_size.map(|size| terminal::allocate(size, 0)) {
-        exit_with_failure(STATUS_FD, &err);
+    if let Some(size) = terminal_size {
+        or_exit(terminal::allocate(size, 0));
     }
-    let confine = || {
-        confine(plan, command, terminal_size.is_some(), confinement)
-            .unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
-    };
-    // A custom profile may deny fork, so it is loaded after forking. However, if container processes can use ptrace, the
-    // new process must be confined from the start.
+    let has_terminal = terminal_size.is_some();
+
+    // A custom profile may deny fork, so it is loaded after forking. However, if container
+    // processes can use ptrace, the new process must be confined from the start.
     let can_ptrace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
-    let path = (can_ptrace || !matches!(plan.seccomp, SeccompFilter::Custom(_))).then(confine);
+    let has_custom_profile = matches!(plan.seccomp, SeccompFilter::Custom(_));
+    let mut path = None;
+    if can_ptrace || !has_custom_profile {
+        path = Some(or_exit(confine(plan, command, has_terminal, confinement)));
+    }
+
     fork_into_container();
-    if terminal_size.is_some() {
+    if has_terminal {
         let _ = terminal::set_controlling();
     }
-    exit_with_failure(STATUS_FD, &execute(&path.unwrap_or_else(confine), &command.args))
+
+    let path = path.unwrap_or_else(|| or_exit(confine(plan, command, has_terminal, confinement)));
+    exit_with_failure(STATUS_FD, &execute(&path, &command.args))
+}
+
+/// Unwraps `result`, or reports the failure on [`STATUS_FD`] and exits.
+fn or_exit<T>(result: Result<T, Failure>) -> T {
+    result.unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
 }
 
 /// Forks a process into the container's PID namespace and reports its PID. Returns only in the child.
@@ -270,6 +293,7 @@ fn exec_command(
 /// socket is closed first. Only the default filter uses the socket, and that filter is already loaded.
 fn fork_into_container() {
     let _ = nix::unistd::close(NOTIFIER_FD);
+
     // SAFETY: this process is single-threaded.
     match unsafe { nix::unistd::fork() } {
         Ok(ForkResult::Parent { child }) => {
@@ -293,25 +317,23 @@ fn fork_into_container() {
 /// Runs a file action as the container's root user with only the file capabilities, regardless of the container's
 /// capability set.
 fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
-    let confined = files::confine(action, confinement)
-        .unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err));
+    let confined = or_exit(files::confine(action, confinement));
     fork_into_container();
     let _ = nix::unistd::close(STATUS_FD);
     exit(confined.run())
 }
 
-fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
+fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), OperationError> {
     // SAFETY: the call takes only integers, and the result is checked before use.
     let raw = unsafe { libc::syscall(libc::SYS_pidfd_open, init.as_raw(), 0_u32) };
     let raw = i32::try_from(raw).unwrap_or(-1);
     if raw < 0 {
-        return Err(failure(format!(
-            "failed to open container process: {}",
-            std::io::Error::last_os_error()
-        )));
+        let error = std::io::Error::last_os_error();
+        return Err(OperationError::new("failed to open container process", error));
     }
     // SAFETY: the descriptor is newly created and has no other owner.
     let pidfd = unsafe { OwnedFd::from_raw_fd(raw) };
+
     let mut flags = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWPID
         | CloneFlags::CLONE_NEWNET
@@ -319,8 +341,7 @@ fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), Failure> {
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWCGROUP;
     flags.set(CloneFlags::CLONE_NEWUSER, plan.id_map.is_some());
-    nix::sched::setns(pidfd, flags)
-        .map_err(|e| failure(format!("failed to join container namespaces: {e}")))
+    nix::sched::setns(pidfd, flags).context("failed to join container namespaces")
 }
 
 /// Applies the command's user, environment, working directory and confinement, and returns the path of the executable.
@@ -333,22 +354,27 @@ fn confine(
     let user_spec = command.user.as_deref().unwrap_or(&plan.user);
     let user = user::resolve(&CurrentRoot, user_spec, &plan.groups).map_err(failure)?;
     check_user(plan, &user).map_err(failure)?;
+
     for stream in 0..=2 {
         // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all commands need this.
         // SAFETY: the standard streams are open.
         let stream = unsafe { BorrowedFd::borrow_raw(stream) };
         let _ = fchown(stream, Some(Uid::from_raw(user.uid)), None);
     }
+
     let env = environment(plan, &command.env, &user, has_terminal);
     set_environment(&env);
     let workdir = command.workdir.as_deref().unwrap_or(&plan.workdir);
     change_directory(workdir)?;
     let name = command.args.first().ok_or_else(|| failure("no command specified"))?;
+
     if plan.no_new_privileges {
         let _ = nix::sys::prctl::set_no_new_privs();
     }
-    if let Some(profile) = plan.apparmor.as_ref().filter(|_| !command.privileged) {
-        apparmor::apply_at_exec(profile).map_err(failure)?;
+    if let Some(profile) = &plan.apparmor
+        && !command.privileged
+    {
+        apparmor::apply_at_exec(profile)?;
     }
     confinement.apply(|| user.apply())?;
     find_executable(name, search_path(&env))

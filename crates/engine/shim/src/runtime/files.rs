@@ -15,7 +15,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::CWD;
-use rustix::io::Errno;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use rustix::process::fchdir;
 
@@ -42,6 +41,7 @@ pub struct ConfinedAction<'a> {
 /// The process must already be in the container's cgroup and mount namespace.
 pub fn confine(action: &FileAction, container: Confinement) -> Result<ConfinedAction<'_>, Failure> {
     let bare_root = if matches!(action, FileAction::Export) { enter_bare_root() } else { None };
+
     // This process never calls exec, so `no_new_privileges` would have no effect.
     let capabilities = FILE_CAPABILITIES.map(str::to_owned).to_vec();
     let confinement = Confinement { capabilities, no_new_privileges: false, ..container };
@@ -59,23 +59,32 @@ impl ConfinedAction<'_> {
             }
             FileAction::Export => (Path::new("/"), export()),
             FileAction::Unpack { dir, keep_owners, options } => {
-                let unpack = |from| unpack::unpack(from, &from_root(dir), *keep_owners, options);
-                (dir.as_path(), input().and_then(unpack))
+                let result = input()
+                    .and_then(|from| unpack::unpack(from, &from_root(dir), *keep_owners, options));
+                (dir.as_path(), result)
             }
         };
-        result.map_or_else(|error| report_error(path, &error), |()| 0)
+
+        match result {
+            Ok(()) => 0,
+            Err(error) => report_error(path, &error),
+        }
     }
 }
 
 /// Writes an error to standard error and returns its exit code.
 fn report_error(path: &Path, error: &io::Error) -> i32 {
+    let mut reason = match error.raw_os_error() {
+        // Docker clients match on Go's lowercase descriptions.
+        Some(code) => nix::errno::Errno::from_raw(code).desc().to_lowercase(),
+        None => error.to_string(),
+    };
     // Errors of the tar crate name the file and have the cause as their source.
-    let cause = error.get_ref().and_then(std::error::Error::source);
-    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
-    // Docker clients match on Go's lowercase descriptions.
-    let describe = |code| nix::errno::Errno::from_raw(code).desc().to_lowercase();
-    let reason = error.raw_os_error().map_or_else(|| error.to_string(), describe);
-    let _ = writeln!(io::stderr(), "{}: {reason}{cause}", path.display());
+    if let Some(cause) = error.get_ref().and_then(std::error::Error::source) {
+        reason = format!("{reason}: {cause}");
+    }
+    let _ = writeln!(io::stderr(), "{}: {reason}", path.display());
+
     match error.kind() {
         ErrorKind::NotFound => EXIT_NOT_FOUND,
         ErrorKind::ReadOnlyFilesystem => EXIT_READ_ONLY,
@@ -100,15 +109,17 @@ fn output() -> io::Result<BufWriter<File>> {
 fn write_file_info(path: &Path) -> io::Result<()> {
     let inode = Inode::lookup(path)?;
     let metadata = inode.metadata();
-    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let name = path.file_name().unwrap_or("/".as_ref());
+    let link = if metadata.is_symlink() { resolve_link(path) } else { PathBuf::new() };
     let info = FileInfo {
-        name: path.file_name().map_or_else(|| "/".to_owned(), |name| text(Path::new(name))),
+        name: name.to_string_lossy().into_owned(),
         size: metadata.len(),
         mode: metadata.mode(),
         modified: metadata.mtime(),
-        link: if metadata.is_symlink() { text(&resolve_link(path)) } else { String::new() },
+        link: link.to_string_lossy().into_owned(),
         is_dir: path.is_dir(),
     };
+
     let mut output = output()?;
     serde_json::to_writer(&mut output, &info)?;
     output.flush()
@@ -118,26 +129,30 @@ fn write_file_info(path: &Path) -> io::Result<()> {
 fn resolve_link(path: &Path) -> PathBuf {
     let mut path = path.to_owned();
     for _ in 0..MAX_SYMLINKS {
-        let ancestors: Vec<&Path> = path.ancestors().collect();
-        let follow = |link: &Path| {
-            let target = link.parent()?.join(std::fs::read_link(link).ok()?);
-            Some(target.components().chain(path.strip_prefix(link).ok()?.components()).collect())
-        };
-        match ancestors.into_iter().rev().find_map(follow) {
-            Some(followed) => path = followed,
-            None => break,
-        }
+        let Some(followed) = follow_first_link(&path) else { break };
+        path = followed;
     }
     crate::path::clean_path(path)
+}
+
+/// Replaces the first symlink in `path` with its target. Returns `None` if there is no symlink.
+fn follow_first_link(path: &Path) -> Option<PathBuf> {
+    let ancestors: Vec<&Path> = path.ancestors().collect();
+    ancestors.into_iter().rev().find_map(|link| {
+        let target = link.parent()?.join(std::fs::read_link(link).ok()?);
+        let rest = path.strip_prefix(link).ok()?;
+        Some(target.components().chain(rest.components()).collect())
+    })
 }
 
 /// Changes the working directory to a copy of the root mount without its submounts. Requires `CAP_SYS_ADMIN`.
 fn enter_bare_root() -> Option<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let root = open_tree(CWD, "/", flags).ok();
+
     // The kernel denies the copy if submounts are locked. Files hidden by volumes are then missing from the export.
-    let entered = root.as_ref().map_or(Err(Errno::PERM), fchdir);
-    if entered.is_err() {
+    let has_entered = root.as_ref().is_some_and(|root| fchdir(root).is_ok());
+    if !has_entered {
         let _ = std::env::set_current_dir("/");
     }
     root
@@ -147,6 +162,7 @@ fn enter_bare_root() -> Option<OwnedFd> {
 fn export() -> io::Result<()> {
     let root = Inode::lookup(Path::new("."))?;
     let device = root.metadata().dev();
+
     let mut archive = LayerWriter::new(output()?, None, None);
     root.walk(PathBuf::new(), |inode, name| {
         if !name.as_os_str().is_empty() {

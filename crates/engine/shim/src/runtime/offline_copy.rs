@@ -18,39 +18,43 @@ use super::process::Confinement;
 use super::setup::launch::{self, Channel};
 use super::setup::mounts::{self, Sources};
 use super::setup::{namespaces, populate_volumes, rootfs};
-use super::{files, seccomp};
+use super::{failure, files, read_plan, seccomp};
 use crate::cgroup;
 use crate::cgroup::running::Cgroup;
+use crate::error::Context;
 use crate::open_tree::SharedMounts;
-use crate::plan::{Plan, SeccompFilter, file};
+use crate::plan::{Plan, SeccompFilter};
 use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{NetworkMode, Resources, Sharing};
-use crate::wire::FileAction;
+use crate::wire::{Failure, FileAction};
 
 /// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to standard error.
 pub fn run(dir: &Path, run_dir: &Path, action: &str) -> i32 {
-    let action = serde_json::from_str(action).map_err(|e| format!("failed to parse request: {e}"));
-    exit_code(action.and_then(|action| supervise(&helper_plan(dir)?, run_dir, &action)))
+    exit_code(try_run(dir, run_dir, action))
 }
 
-fn exit_code(result: Result<i32, String>) -> i32 {
-    result.unwrap_or_else(|reason| {
-        let _ = writeln!(std::io::stderr(), "{reason}");
+fn try_run(dir: &Path, run_dir: &Path, action: &str) -> Result<i32, Failure> {
+    let action = serde_json::from_str(action).context("failed to parse request")?;
+    let plan = helper_plan(dir)?;
+    supervise(&plan, run_dir, &action)
+}
+
+fn exit_code(result: Result<i32, Failure>) -> i32 {
+    result.unwrap_or_else(|failure| {
+        let _ = writeln!(std::io::stderr(), "{}", failure.message);
         1
     })
 }
 
 /// Loads the container's plan and clears the settings that only apply to a running container.
-fn helper_plan(dir: &Path) -> Result<Plan, String> {
-    let text = fs::read(dir.join(file::PLAN)).map_err(|e| format!("failed to read plan: {e}"))?;
-    let plan: Plan =
-        serde_json::from_slice(&text).map_err(|e| format!("failed to parse plan: {e}"))?;
+fn helper_plan(dir: &Path) -> Result<Plan, Failure> {
+    let plan: Plan = read_plan(dir)?;
     if plan.id_map.is_some() {
-        return Err(
-            "container uses a user namespace; its files are only accessible while it is running"
-                .to_owned(),
-        );
+        return Err(failure(
+            "container uses a user namespace; its files are only accessible while it is running",
+        ));
     }
+
     Ok(Plan {
         cgroup: cgroup::file_helper_cgroup(&plan.cgroup),
         network: NetworkMode::None,
@@ -74,36 +78,40 @@ fn helper_plan(dir: &Path) -> Result<Plan, String> {
 }
 
 /// Mounts the root filesystem, runs the action in a child process and returns the child's exit code.
-fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, String> {
+fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, Failure> {
     fs::create_dir_all(run_dir)
-        .map_err(|e| format!("failed to create {}: {e}", run_dir.display()))?;
+        .with_context(|| format!("failed to create {}", run_dir.display()))?;
+
     // A helper that was killed leaves its cgroup behind.
-    cgroup::remove(&plan.cgroup).map_err(|e| format!("failed to remove cgroup: {e}"))?;
-    cgroup::enter_scope(&plan.cgroup)?;
+    cgroup::remove(&plan.cgroup).context("failed to remove cgroup")?;
+    cgroup::enter_scope(&plan.cgroup).map_err(failure)?;
+
     let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
-        .map_err(|e| format!("failed to unshare mount namespace: {e}"))?;
-    let root_path = rootfs::mount(plan, run_dir, None)?;
+        .context("failed to unshare mount namespace")?;
+    let root_path = rootfs::mount(plan, run_dir, None).map_err(failure)?;
+
     if !matches!(action, FileAction::Export) {
         // Run copy-up first, as on container start, because it is skipped once the action has written to the volume.
-        let image =
-            Root::open(&root_path).map_err(|e| format!("failed to open root filesystem: {e}"))?;
-        populate_volumes(plan, &image, None).map_err(|failure| failure.message)?;
+        let image = Root::open(&root_path).context("failed to open root filesystem")?;
+        populate_volumes(plan, &image, None)?;
     }
-    let helper = |parent: Channel| exit_code(run_helper(plan, &root_path, action, &parent));
-    let status = Cgroup::create(plan)
-        .map_err(|e| format!("failed to apply cgroup limits: {e}"))
-        .and_then(|cgroup| launch::spawn(plan, &cgroup, helper))
-        .and_then(|child| {
-            waitpid(child.pid, None).map_err(|e| format!("failed to wait for file helper: {e}"))
-        });
+
+    let status = spawn_and_wait(plan, &root_path, action);
     // On failure, removal is retried by the next helper or when the container is deleted.
     let _ = cgroup::remove(&plan.cgroup);
     match status? {
         WaitStatus::Exited(_, code) => Ok(code),
-        other => Err(format!("the file helper was terminated: {other:?}")),
+        other => Err(failure(format!("the file helper was terminated: {other:?}"))),
     }
+}
+
+fn spawn_and_wait(plan: &Plan, root: &Path, action: &FileAction) -> Result<WaitStatus, Failure> {
+    let cgroup = Cgroup::create(plan).context("failed to apply cgroup limits")?;
+    let child =
+        launch::spawn(plan, &cgroup, |parent| exit_code(run_helper(plan, root, action, &parent)))?;
+    Ok(waitpid(child.pid, None).context("failed to wait for file helper")?)
 }
 
 /// Sets up the container's namespaces and mounts, then performs the action. Runs in the child process.
@@ -112,17 +120,19 @@ fn run_helper(
     root: &Path,
     action: &FileAction,
     parent: &Channel,
-) -> Result<i32, String> {
+) -> Result<i32, Failure> {
     // The engine cancels an action by killing the parent, so this process must exit with it. If the parent died before
     // the signal was set up, `notify` fails.
-    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).map_err(|e| format!("prctl: {e}"))?;
+    nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).context("prctl")?;
     parent.notify()?;
+
     let confinement = Confinement {
         filter: seccomp::compiled_filter(plan, &plan.capabilities)?,
         capabilities: Vec::new(),
         no_new_privileges: false,
         notifier_socket: None,
     };
+
     namespaces::enter(plan)?;
     let filesystem = mounts::Filesystem::new(plan, root)?;
     // Exports exclude volumes and must not contain new mount points for them.
@@ -134,6 +144,7 @@ fn run_helper(
         let _ = filesystem.create_workdir();
     }
     filesystem.enter()?;
+
     launch::close_descriptors_except(&[parent.as_raw_fd()]);
-    Ok(files::confine(action, confinement).map_err(|failure| failure.message)?.run())
+    Ok(files::confine(action, confinement)?.run())
 }

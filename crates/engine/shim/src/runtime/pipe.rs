@@ -11,28 +11,29 @@ use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, s
 use nix::sys::stat::{Mode, fchmod};
 use rustix::buffer::spare_capacity;
 
-/// Creates a close-on-exec pipe.
-pub fn pipe() -> Result<(OwnedFd, OwnedFd), String> {
-    nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|e| format!("pipe: {e}"))
+use crate::error::{Context, OperationError};
+
+/// Creates a close-on-exec pipe. Returns the read end and the write end.
+pub fn pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
+    nix::unistd::pipe2(OFlag::O_CLOEXEC).context("pipe")
 }
 
 /// Creates a pipe for stdout or stderr. Any user may reopen it, so that `/dev/stdout` still works after a process has
 /// changed its user. The only path to the pipe is `/proc/PID/fd`, which requires permission to trace that process.
-pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
     // Many programs open their log file for both reading and writing.
     pipe_with_mode(0o666)
 }
 
 /// Creates a pipe for stdin. Other users may reopen it only for reading. Otherwise, an unprivileged child process could
 /// send commands to a shell that runs as root.
-pub fn input_pipe() -> Result<(OwnedFd, OwnedFd), String> {
+pub fn input_pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
     pipe_with_mode(0o644)
 }
 
-fn pipe_with_mode(mode: libc::mode_t) -> Result<(OwnedFd, OwnedFd), String> {
+fn pipe_with_mode(mode: libc::mode_t) -> Result<(OwnedFd, OwnedFd), OperationError> {
     let (read, write) = pipe()?;
-    fchmod(&write, Mode::from_bits_truncate(mode))
-        .map_err(|e| format!("failed to change mode of pipe: {e}"))?;
+    fchmod(&write, Mode::from_bits_truncate(mode)).context("failed to change mode of pipe")?;
     Ok((read, write))
 }
 
@@ -74,6 +75,7 @@ pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) ->
     let rights = [ControlMessage::ScmRights(descriptors)];
     let rights = if descriptors.is_empty() { &[][..] } else { &rights };
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
+
     let sent = sendmsg::<()>(socket, &[IoSlice::new(payload)], rights, flags, None)?;
     if sent == payload.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
 }
@@ -85,6 +87,7 @@ pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut space = cmsg_space!(RawFd);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;
     let message = recvmsg::<()>(socket.as_raw_fd(), &mut payload, Some(&mut space), flags);
+
     let mut received = Vec::new();
     for part in message.iter().filter_map(|message| message.cmsgs().ok()).flatten() {
         if let ControlMessageOwned::ScmRights(raw) = part {

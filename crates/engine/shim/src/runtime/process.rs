@@ -16,6 +16,7 @@ use super::seccomp::bpf;
 use super::status::{EXIT_NOT_EXECUTABLE, NOT_FOUND};
 use super::user::User;
 use super::{capabilities, failure};
+use crate::error::Context;
 use crate::plan::Plan;
 use crate::spec::Ulimit;
 use crate::wire::Failure;
@@ -24,11 +25,14 @@ use crate::wire::Failure;
 pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: bool) -> Vec<String> {
     let mut env = plan.environment();
     env.extend(extra.iter().cloned());
-    // runc also replaces an empty value.
-    if env.iter().rev().find_map(|entry| entry.strip_prefix("HOME=")).is_none_or(str::is_empty) {
+
+    // The last entry takes effect. runc also replaces an empty value.
+    let home = env.iter().rev().find_map(|entry| entry.strip_prefix("HOME="));
+    if home.is_none_or(str::is_empty) {
         env.retain(|entry| !entry.starts_with("HOME="));
         env.push(format!("HOME={}", user.home));
     }
+
     if has_terminal && !env.iter().any(|entry| entry.starts_with("TERM=")) {
         env.push("TERM=xterm".to_owned());
     }
@@ -41,6 +45,7 @@ pub fn set_environment(env: &[String]) {
         // SAFETY: this process has one thread.
         unsafe { std::env::remove_var(name) };
     }
+
     for (name, value) in env.iter().filter_map(|entry| entry.split_once('=')) {
         if !name.is_empty() {
             // SAFETY: this process has one thread.
@@ -54,7 +59,8 @@ pub fn set_ulimit(limit: &Ulimit) -> Result<(), Failure> {
     crate::ulimit::raise_hard_limit(limit).map_err(failure)?;
     let Some(resource) = crate::ulimit::resource(&limit.name) else { return Ok(()) };
     nix::sys::resource::setrlimit(resource, limit.soft, limit.hard)
-        .map_err(|e| failure(format!("failed to set ulimit {}: {e}", limit.name)))
+        .with_context(|| format!("failed to set ulimit {}", limit.name))?;
+    Ok(())
 }
 
 /// Changes the working directory. Failures use the shell exit codes for commands that cannot be executed.
@@ -66,6 +72,7 @@ pub fn change_directory(workdir: &str) -> Result<(), Failure> {
     if !workdir.starts_with('/') {
         return Err(invalid("must be an absolute path", EXIT_NOT_EXECUTABLE));
     }
+
     // `current_dir` fails if the directory is outside the container's root.
     let entered = std::env::set_current_dir(workdir).and_then(|()| std::env::current_dir());
     entered.map(drop).map_err(|error| match error.kind() {
@@ -91,6 +98,7 @@ pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure
             Err(_) => Err(permission_denied(name)),
         };
     }
+
     let mut found_denied = false;
     for dir in search_path.split(':') {
         let path = Path::new(if dir.is_empty() { "." } else { dir }).join(name);
@@ -102,6 +110,7 @@ pub fn find_executable(name: &str, search_path: &str) -> Result<PathBuf, Failure
     if found_denied {
         return Err(permission_denied(name));
     }
+
     // An option specified after the image or container name is interpreted as the command.
     let hint = if name.starts_with('-') {
         ": options must precede the image or container name"
@@ -131,8 +140,7 @@ pub fn set_oom_score(requested: Option<i32>) -> Result<(), Failure> {
     let score = requested.unwrap_or(0);
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
         Err(error) if requested.is_some() => {
-            let message = format!("failed to set OOM score adjustment to {score}: {error}");
-            Err(Failure { message, code: 0 })
+            Err(failure(format!("failed to set OOM score adjustment to {score}: {error}")))
         }
         // The host may not permit lowering the current value.
         _ => Ok(()),
@@ -157,43 +165,47 @@ impl Confinement {
     pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let mask = capabilities::to_mask(&self.capabilities);
         capabilities::restrict_bounding_set(mask);
+
         // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it last so that the filter
         // does not have to allow the intermediate system calls.
         if !self.no_new_privileges {
             self.load_filter()?;
         }
+
         become_user()?;
-        capabilities::set(mask).map_err(|()| last_os_failure("failed to set capabilities"))?;
-        if self.no_new_privileges { self.load_filter() } else { Ok(()) }
+        capabilities::set(mask).context("failed to set capabilities")?;
+
+        if self.no_new_privileges {
+            self.load_filter()?;
+        }
+        Ok(())
     }
 
     fn load_filter(&self) -> Result<(), Failure> {
-        match self.filter.as_slice() {
-            [] => Ok(()),
-            filter => load_filter(filter, self.notifier_socket)
-                .map_err(|()| last_os_failure("failed to load seccomp filter")),
+        if !self.filter.is_empty() {
+            load_filter(&self.filter, self.notifier_socket)
+                .context("failed to load seccomp filter")?;
         }
+        Ok(())
     }
-}
-
-fn last_os_failure(message: &str) -> Failure {
-    Failure { message: format!("{message}: {}", io::Error::last_os_error()), code: 0 }
 }
 
 /// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends it to the shim on
 /// that socket.
-fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
+fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
     let program: Vec<libc::sock_filter> = bpf::decode(filter)
         .into_iter()
         .map(|bpf::Instruction(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k })
         .collect();
-    let Ok(len) = u16::try_from(program.len()) else { return Err(()) };
+    let Ok(len) = u16::try_from(program.len()) else { return Err(io::Error::last_os_error()) };
     let program = libc::sock_fprog { len, filter: program.as_ptr().cast_mut() };
+
     // SAFETY: the `sock_fprog` and its instructions outlive the call, which copies them.
     let load = |flags: libc::c_ulong| unsafe {
         let program = std::ptr::from_ref(&program);
         libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, program)
     };
+
     if let Some(notifier) = notifier
         && let Ok(listener) = i32::try_from(load(libc::SECCOMP_FILTER_FLAG_NEW_LISTENER))
         && listener >= 0
@@ -203,17 +215,20 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> Result<(), ()> {
         let _ = nix::unistd::close(listener);
         return Ok(());
     }
+
     // A process can have only one filter with a listener. Without a listener, the intercepted system calls fail.
-    if load(0) == 0 { Ok(()) } else { Err(()) }
+    if load(0) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Replaces this process with the command. Returns only on failure.
 pub fn execute(path: &Path, args: &[String]) -> Failure {
     reset_signals();
-    let c_string = |bytes: &[u8]| CString::new(bytes).unwrap_or_default();
-    let executable = c_string(path.as_os_str().as_encoded_bytes());
-    let args: Vec<CString> = args.iter().map(|arg| c_string(arg.as_bytes())).collect();
+
+    let executable = CString::new(path.as_os_str().as_encoded_bytes()).unwrap_or_default();
+    let args: Vec<CString> =
+        args.iter().map(|arg| CString::new(arg.as_bytes()).unwrap_or_default()).collect();
     let Err(error) = nix::unistd::execv(&executable, &args);
+
     let code = if error == nix::errno::Errno::ENOENT { NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
     Failure {
         message: format!("exec {}: {}", excerpt(path.as_os_str().as_encoded_bytes()), error.desc()),
@@ -227,12 +242,14 @@ pub fn reset_signals() {
     // The kernel's `struct sigaction` with `SIG_DFL`, no flags and an empty mask. The C library's wrapper would skip the
     // signals that it reserves.
     let default = [0_u64; 4];
-    let (previous, mask_size) = (std::ptr::null_mut::<u64>(), size_of::<u64>());
+    let previous = std::ptr::null_mut::<u64>();
+    let mask_size = size_of::<u64>();
     for signal in 1..=libc::SIGRTMAX() {
         // SAFETY: `default` is at least as large as the structure, and the default disposition runs no handler.
         unsafe {
             libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), previous, mask_size)
         };
     }
+
     let _ = nix::sys::signal::sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
 }

@@ -16,6 +16,7 @@ use self::bpf::{
     ARCH_OFFSET, AUDIT_ARCH_I386, Instruction, JUMP_IF_EQUAL, LOAD, RETURN, SYSCALL_NR_OFFSET,
 };
 use super::capabilities;
+use crate::error::{Context, OperationError};
 use crate::plan::{Plan, SeccompFilter};
 use crate::profile::seccomp::{AllowRule, Condition, allow_rules};
 
@@ -28,25 +29,27 @@ pub fn needs_notifier(plan: &Plan) -> bool {
 }
 
 /// Returns the compiled filter for a process with the specified capabilities. The result is empty if seccomp is disabled.
-pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, String> {
+pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, OperationError> {
     let mask = capabilities::to_mask(caps);
     let name = match &plan.seccomp {
         SeccompFilter::None => return Ok(Vec::new()),
         SeccompFilter::Default => format!("{mask:010x}-{CACHE_VERSION}.bpf"),
         SeccompFilter::Custom(name) => format!("{name}-{mask:010x}-{CACHE_VERSION}.bpf"),
     };
+
     let path = plan.seccomp_dir.join(name);
     if let Ok(bpf) = fs::read(&path)
         && !bpf.is_empty()
     {
         return Ok(bpf);
     }
+
     fs::create_dir_all(&plan.seccomp_dir)
         .and_then(|()| {
             swarm_disk::write_atomic_with(&path, 0o600, |file| compile(plan, caps, file))
         })
         .and_then(|_| fs::read(&path))
-        .map_err(|e| format!("failed to compile seccomp filter: {e}"))
+        .context("failed to compile seccomp filter")
 }
 
 fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
@@ -59,6 +62,7 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
         let context = custom::build(&text, &host).map_err(io::Error::other)?;
         return context.export_bpf(file).map_err(io::Error::other);
     }
+
     if needs_notifier(plan) {
         file.write_all(&bpf::encode(NOTIFY_SOCKETCALL))?;
     }
@@ -70,6 +74,7 @@ fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
     let (mut rules, clone3_returns_enosys) = allow_rules(caps);
     let complete = compile_rules(&rules, clone3_returns_enosys)?;
     let Some(ranges) = bpf::allowed_ranges(&complete) else { return Ok(complete) };
+
     rules.retain(|(_, condition)| condition.is_some());
     Ok([ranges, compile_rules(&rules, clone3_returns_enosys)?].concat())
 }
@@ -78,6 +83,7 @@ fn compile_rules(rules: &[AllowRule], clone3_returns_enosys: bool) -> io::Result
     let context = build_filter(rules.to_vec(), clone3_returns_enosys).map_err(io::Error::other)?;
     let mut file = File::from(memfd_create("seccomp", MemfdFlags::CLOEXEC)?);
     context.export_bpf(&mut file).map_err(io::Error::other)?;
+
     let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
@@ -113,6 +119,7 @@ fn build_filter(
     }
     // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every system call.
     context.set_ctl_optimize(2)?;
+
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
     rules.dedup();
     for (name, condition) in rules {
@@ -127,6 +134,7 @@ fn build_filter(
             )?,
         };
     }
+
     if clone3_returns_enosys && let Ok(call) = ScmpSyscall::from_name("clone3") {
         context.add_rule(ScmpAction::Errno(libc::ENOSYS), call)?;
     }

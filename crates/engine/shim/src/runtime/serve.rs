@@ -19,6 +19,7 @@ use super::exec::ExecKind;
 use super::pipe::{read_some, set_nonblocking};
 use super::streams::Streams;
 use super::terminal::resize;
+use crate::error::{Context, OperationError};
 use crate::exit::{ExitStatus, now_nanos};
 use crate::log::writer::Writer;
 use crate::log::{LineSplitter, LogStream};
@@ -101,15 +102,18 @@ pub fn run(
     streams: Streams,
     log: Writer,
     notifier: SeccompNotifier,
-) -> Result<(), String> {
-    let mut chld = SigSet::empty();
-    chld.add(Signal::SIGCHLD);
-    let signals = SignalFd::with_flags(&chld, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
-        .map_err(|e| format!("signalfd: {e}"))?;
+) -> Result<(), OperationError> {
+    let mut sigchld = SigSet::empty();
+    sigchld.add(Signal::SIGCHLD);
+    let signals = SignalFd::with_flags(&sigchld, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
+        .context("signalfd")?;
+
     let Streams { input, outputs: [out, err] } = streams;
     for output in out.iter().chain(&err) {
-        set_nonblocking(output).map_err(|e| format!("failed to configure output pipe: {e}"))?;
+        set_nonblocking(output).context("failed to configure output pipe")?;
     }
+
+    // A terminal has a single output.
     let is_terminal = err.is_none();
     let mut server = Server {
         container,
@@ -131,6 +135,7 @@ pub fn run(
         buffer: Vec::with_capacity(CHUNK_SIZE),
     };
     server.release_code_pages_later();
+
     // The container may have exited before the signalfd was created.
     server.reap();
     while server.exit_status.is_none() {
@@ -154,10 +159,15 @@ enum PollSource {
 }
 
 impl Server {
-    fn handle_events(&mut self, listener: &UnixListener, signals: &SignalFd) -> Result<(), String> {
+    fn handle_events(
+        &mut self,
+        listener: &UnixListener,
+        signals: &SignalFd,
+    ) -> Result<(), OperationError> {
         let ready = self.poll_events(listener, signals)?;
         for (source, events) in ready {
             match source {
+                // The signals only end the poll. `reap` finds the processes that have exited.
                 PollSource::Signals => while matches!(signals.read_signal(), Ok(Some(_))) {},
                 PollSource::Listener => self.accept(listener),
                 PollSource::Output(index) => self.read_output(index),
@@ -169,10 +179,12 @@ impl Server {
                 }
             }
         }
+
         self.kill_if_lease_expired();
         self.reap();
         self.kill_expired_hooks();
         self.cleanup();
+
         if self.release_deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
             super::release_code_pages();
         }
@@ -195,59 +207,88 @@ impl Server {
         &self,
         listener: &UnixListener,
         signals: &SignalFd,
-    ) -> Result<Vec<(PollSource, PollFlags)>, String> {
-        let mut sources = vec![PollSource::Signals, PollSource::Listener];
-        let mut fds = vec![poll_readable(signals.as_fd()), poll_readable(listener.as_fd())];
+    ) -> Result<Vec<(PollSource, PollFlags)>, OperationError> {
+        let (sources, mut fds): (Vec<_>, Vec<_>) =
+            self.poll_entries(listener, signals).into_iter().unzip();
+        match poll(&mut fds, self.poll_timeout()) {
+            Ok(_) | Err(nix::errno::Errno::EINTR) => {}
+            Err(error) => return Err(OperationError::new("poll", error)),
+        }
+
+        let events = fds.iter().map(|fd| fd.revents().unwrap_or(PollFlags::empty()));
+        Ok(sources.into_iter().zip(events).filter(|(_, events)| !events.is_empty()).collect())
+    }
+
+    /// Returns the descriptors to wait for, each with its owner.
+    fn poll_entries<'a>(
+        &'a self,
+        listener: &'a UnixListener,
+        signals: &'a SignalFd,
+    ) -> Vec<(PollSource, PollFd<'a>)> {
+        let mut entries = vec![
+            (PollSource::Signals, poll_readable(signals.as_fd())),
+            (PollSource::Listener, poll_readable(listener.as_fd())),
+        ];
+
         // Apply backpressure: stop reading output while an attached client's buffer is full.
-        let clients_have_capacity =
-            self.clients.iter().all(|c| c.state != ClientState::Attached || c.has_capacity());
-        for (index, output) in self.outputs.iter().enumerate() {
-            if let Some(pipe) = output.pipe.as_ref().filter(|_| clients_have_capacity) {
-                sources.push(PollSource::Output(index));
-                fds.push(poll_readable(pipe.as_fd()));
-            }
-        }
-        for (index, client) in self.clients.iter().enumerate() {
-            sources.push(PollSource::Client(index));
-            fds.push(PollFd::new(client.stream.as_fd(), client.interest()));
-        }
-        for (index, command) in self.execs.iter().enumerate() {
-            if let Some(status) = &command.status_pipe {
-                sources.push(PollSource::ExecStatus(index));
-                fds.push(poll_readable(status.as_fd()));
-            }
-            let should_read = match command.reader {
-                OutputReader::Shim => self
-                    .clients
-                    .iter()
-                    .any(|c| c.state == ClientState::Exec(command.pid) && c.has_capacity()),
-                OutputReader::Client => false,
-                OutputReader::Discard => true,
-            };
-            for (number, output) in command.streams.outputs.iter().enumerate() {
-                if let Some(output) = output.as_ref().filter(|_| should_read) {
-                    sources.push(PollSource::ExecOutput(index, number));
-                    fds.push(poll_readable(output.as_fd()));
+        let mut attached =
+            self.clients.iter().filter(|client| client.state == ClientState::Attached);
+        if attached.all(Client::has_capacity) {
+            for (index, output) in self.outputs.iter().enumerate() {
+                if let Some(pipe) = &output.pipe {
+                    entries.push((PollSource::Output(index), poll_readable(pipe.as_fd())));
                 }
             }
         }
+
+        for (index, client) in self.clients.iter().enumerate() {
+            let fd = PollFd::new(client.stream.as_fd(), client.interest());
+            entries.push((PollSource::Client(index), fd));
+        }
+
+        for (index, exec) in self.execs.iter().enumerate() {
+            if let Some(status) = &exec.status_pipe {
+                entries.push((PollSource::ExecStatus(index), poll_readable(status.as_fd())));
+            }
+            if !self.should_read_output(exec) {
+                continue;
+            }
+            for (number, output) in exec.streams.outputs.iter().enumerate() {
+                if let Some(output) = output {
+                    entries.push((
+                        PollSource::ExecOutput(index, number),
+                        poll_readable(output.as_fd()),
+                    ));
+                }
+            }
+        }
+
         for (index, fd) in self.notifier.sources().enumerate() {
-            sources.push(PollSource::Notifier(index));
-            fds.push(poll_readable(fd));
+            entries.push((PollSource::Notifier(index), poll_readable(fd)));
         }
-        let deadline = self.hooks.iter().filter_map(HookRun::deadline).chain(self.lease_deadline);
-        let deadline = deadline.chain(self.release_deadline);
-        let timeout = deadline.min().map(|time| time.saturating_duration_since(Instant::now()));
+        entries
+    }
+
+    fn should_read_output(&self, exec: &RunningExec) -> bool {
+        match exec.reader {
+            OutputReader::Shim => self
+                .clients
+                .iter()
+                .any(|client| client.state == ClientState::Exec(exec.pid) && client.has_capacity()),
+            OutputReader::Client => false,
+            OutputReader::Discard => true,
+        }
+    }
+
+    /// Returns the time until the earliest deadline.
+    fn poll_timeout(&self) -> PollTimeout {
+        let hook_deadlines = self.hooks.iter().filter_map(HookRun::deadline);
+        let deadlines = hook_deadlines.chain(self.lease_deadline).chain(self.release_deadline);
+        let Some(earliest) = deadlines.min() else { return PollTimeout::NONE };
+
         // Round up, because a sub-millisecond timeout would cause a busy loop.
-        let timeout = timeout.map(|timeout| timeout + Duration::from_millis(1));
-        let timeout = timeout
-            .map_or(PollTimeout::NONE, |timeout| timeout.try_into().unwrap_or(PollTimeout::MAX));
-        match poll(&mut fds, timeout) {
-            Ok(_) | Err(nix::errno::Errno::EINTR) => {}
-            Err(error) => return Err(format!("poll: {error}")),
-        }
-        let events = fds.iter().map(|fd| fd.revents().unwrap_or(PollFlags::empty()));
-        Ok(sources.into_iter().zip(events).filter(|(_, events)| !events.is_empty()).collect())
+        let timeout = earliest.saturating_duration_since(Instant::now()) + Duration::from_millis(1);
+        timeout.try_into().unwrap_or(PollTimeout::MAX)
     }
 
     fn accept(&mut self, listener: &UnixListener) {
@@ -268,6 +309,7 @@ impl Server {
     fn read_output(&mut self, index: usize) {
         let output = &mut self.outputs[index];
         let Some(pipe) = &output.pipe else { return };
+
         let time = now_nanos();
         match read_some(pipe, &mut self.buffer) {
             Some(0) => return,
@@ -292,6 +334,7 @@ impl Server {
         if events.contains(PollFlags::POLLOUT) {
             client.flush();
         }
+
         if events.intersects(PollFlags::POLLIN | PollFlags::POLLHUP | PollFlags::POLLERR) {
             match client.read_request() {
                 Ok(Some(request)) => self.handle_request(index, request),
@@ -313,7 +356,7 @@ impl Server {
                 // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
                 let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
                 let result = nix::errno::Errno::result(result).map(drop);
-                self.clients[index].send_result(result.map_err(|e| super::failure(e.to_string())));
+                self.clients[index].send_result(result.map_err(super::failure));
             }
             Request::Lease { within } => {
                 self.lease_deadline = Some(Instant::now() + Duration::from_millis(within));
@@ -335,11 +378,15 @@ impl Server {
             }
             Request::CloseInput => {
                 // A terminal's input cannot be closed without affecting other clients.
-                drop(self.input.take_if(|_| !self.is_terminal));
+                if !self.is_terminal {
+                    self.input = None;
+                }
                 self.clients[index].send_result(Ok(()));
             }
             Request::Resize(size) => {
-                if let Some(terminal) = self.input.as_ref().filter(|_| self.is_terminal) {
+                if self.is_terminal
+                    && let Some(terminal) = &self.input
+                {
                     resize(terminal, size);
                 }
                 self.clients[index].send_result(Ok(()));
@@ -362,8 +409,9 @@ impl Server {
         let Some(StartPipes { start, status }) = self.container.start_pipes.take() else {
             return Err(super::failure("container has already been started"));
         };
-        nix::unistd::write(start, &[0])
-            .map_err(|e| super::failure(format!("failed to notify container process: {e}")))?;
+
+        nix::unistd::write(start, &[0]).context("failed to notify container process")?;
+
         let mut text = String::new();
         // The pipe closes on a successful exec or when the process exits.
         let _ = File::from(status).read_to_string(&mut text);
@@ -371,6 +419,7 @@ impl Server {
             let failure = serde_json::from_str(&text);
             return Err(failure.unwrap_or_else(|_| super::failure(text)));
         }
+
         let time = now_nanos();
         self.container.started_at = Some(time);
         // Persist the start time for a daemon that restarts after the container has exited.
@@ -388,6 +437,7 @@ impl Server {
                 Some(signal) => exit_status(128 + signal, Some(signal)),
                 None => exit_status(status.exit_status().unwrap_or(0), None),
             };
+
             if pid == self.container.init_pid {
                 self.exit_status = Some(status);
             } else if let Some(index) = self.execs.iter().position(|c| c.pid == pid) {
@@ -414,13 +464,16 @@ impl Server {
             self.outputs[index].line_splitter.finish(now_nanos(), &mut self.log);
         }
         self.log.flush();
+
         let mut status = self.exit_status.take().unwrap_or_default();
         status.error = self.lease_expired.then(|| LEASE_EXPIRED.to_owned());
         status.oom_kills = crate::cgroup::oom_kills(&self.container.cgroup);
         status.oom_killed = status.oom_kills > 0;
+
         // If the cgroup is still busy, it is removed later with the container.
         let _ = crate::cgroup::remove(&self.container.cgroup);
         let _ = write_exit(&self.container.dir, &status);
+
         for client in &mut self.clients {
             client.send_final_exit(&status);
         }
@@ -434,7 +487,8 @@ fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
 /// Atomically writes the exit status file. The file is not synced, because a busy disk would delay the exit
 /// notification. After a power loss, the container is treated as terminated by the reboot.
 pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
-    let (partial, text) = (dir.join("exit.partial"), serde_json::to_vec(status)?);
+    let text = serde_json::to_vec(status)?;
+    let partial = dir.join("exit.partial");
     swarm_disk::with_reserved_space(dir, || fs::write(&partial, &text))?;
     fs::rename(partial, dir.join(file::EXIT))
 }

@@ -29,10 +29,11 @@ use super::pipe::read_available;
 use super::process::{Confinement, set_oom_score};
 use super::stdio::ChildStdio;
 use super::user_namespace::{UserNamespace, check_user, userns_failure};
-use super::{failure, seccomp, user};
+use super::{failure, read_plan, seccomp, user};
 use crate::cgroup::running::Cgroup;
+use crate::error::Context;
 use crate::open_tree::{HostRoot, SharedMounts};
-use crate::plan::{Plan, PlanMount, SetupReport, file};
+use crate::plan::{Plan, PlanMount, SetupReport};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
@@ -62,8 +63,10 @@ pub fn create_container(
     match try_create(dir, run_dir, stdio, pipes, notifier, host) {
         Ok(pid) => SetupReport::Created { pid },
         Err(err) => {
+            // If the first process failed, this process only saw it exit, so prefer its report.
             let reported = status_read.ok().and_then(reported_failure);
             let Failure { message, code } = reported.unwrap_or(err);
+
             let cgroup = fs::read_to_string(CGROUP_FILE).unwrap_or_default();
             let _ = crate::cgroup::remove(&cgroup);
             SetupReport::Failed { message, code }
@@ -85,42 +88,44 @@ fn try_create(
     (shared, host): (&SharedMounts, HostRoot),
 ) -> Result<i32, Failure> {
     sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)
-        .map_err(|e| failure(format!("failed to unblock signals: {e}")))?;
-    let text =
-        fs::read(dir.join(file::PLAN)).map_err(|e| failure(format!("failed to read plan: {e}")))?;
-    let mut plan: Plan =
-        serde_json::from_slice(&text).map_err(|e| failure(format!("failed to parse plan: {e}")))?;
-    fs::write(CGROUP_FILE, &plan.cgroup)
-        .map_err(|e| failure(format!("failed to write cgroup file: {e}")))?;
-    let filter = seccomp::compiled_filter(&plan, &plan.capabilities).map_err(failure)?;
+        .context("failed to unblock signals")?;
+
+    let mut plan: Plan = read_plan(dir)?;
+    fs::write(CGROUP_FILE, &plan.cgroup).context("failed to write cgroup file")?;
+    let filter = seccomp::compiled_filter(&plan, &plan.capabilities)?;
 
     let userns = UserNamespace::open(&plan)?;
     let root_path = rootfs::mount(&plan, run_dir, userns.as_ref()).map_err(|reason| {
         if userns.is_some() { userns_failure(reason) } else { failure(reason) }
     })?;
-    let root = Root::open(&root_path)
-        .map_err(|e| failure(format!("failed to open root filesystem: {e}")))?;
+    let root = Root::open(&root_path).context("failed to open root filesystem")?;
     let user =
         user::resolve(&user::ContainerRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
+
     // The cgroup must be owned by the host's root user, so that a container in a user namespace cannot change its limits.
-    let cgroup = Cgroup::create(&plan)
-        .map_err(|e| failure(format!("failed to apply cgroup limits: {e}")))?;
-    // The steps above run while the engine creates the network. The secrets end when the network is ready.
+    let cgroup = Cgroup::create(&plan).context("failed to apply cgroup limits")?;
+
+    // The steps above run while the engine creates the network. The engine closes stdin only when
+    // the network is ready, so reading the secrets also waits for that.
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets =
         secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
     let _network = open_network_namespace(&mut plan, host);
+
     if let Some(namespace) = &userns {
         check_user(&plan, &user).map_err(userns_failure)?;
         namespace.set_fs_ids_to_root()?;
     }
+
     populate_volumes(&plan, &root, userns.as_ref())?;
     chown_streams(&plan, &stdio, &user)?;
+
     sysctl::check_sysctls(&plan.sysctls).map_err(failure)?;
     sysctl::check_isolation(&plan).map_err(failure)?;
     namespaces::check_domain_name(&plan).map_err(failure)?;
-    let config = OciConfig::new(&plan, &user, run_dir, &root_path).map_err(failure)?;
+    let config = OciConfig::new(&plan, &user, run_dir, &root_path)?;
     set_oom_score(plan.oom_score_adj)?;
+
     let first = FirstProcess {
         plan: &plan,
         config: &config,
@@ -138,7 +143,7 @@ fn try_create(
         start_pipe: pipes.start_read.into(),
     };
     let sources = Sources { secrets, userns: userns.as_ref(), shared };
-    fork_first_process(&first, &cgroup, stdio, sources).map_err(failure)
+    fork_first_process(&first, &cgroup, stdio, sources)
 }
 
 /// Opens the network namespace file through the host root, because it may have been mounted after this process unshared
@@ -156,7 +161,7 @@ fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(
     // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not be changed.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
-            .map_err(|e| failure(format!("failed to change owner of standard stream: {e}")))?;
+            .context("failed to change owner of standard stream")?;
     }
     Ok(())
 }
@@ -167,13 +172,16 @@ fn fork_first_process(
     cgroup: &Cgroup,
     stdio: ChildStdio,
     sources: Sources<'_>,
-) -> Result<i32, String> {
+) -> Result<i32, Failure> {
     let child = launch::spawn(first.plan, cgroup, |parent| first.run(stdio, sources, &parent))?;
+
+    // The child pauses after creating its mounts, so that the runtime hooks can run.
     if !first.plan.hooks.is_empty() {
         child.channel.wait()?;
         first.config.run_runtime_hooks(child.pid)?;
         child.channel.notify()?;
     }
+
     child.channel.wait()?;
     Ok(child.pid.as_raw())
 }
@@ -193,12 +201,15 @@ pub(super) fn populate_volumes(
             Some(namespace) => namespace.with_idmapped_volume(source, populate),
             None => populate(source),
         };
-        result.map_err(|CopyError { reason, file }| {
+
+        if let Err(CopyError { source, file }) = result {
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
             let path: PathBuf = mount_point.join(file).components().collect();
             let path = path.display();
-            failure(format!("failed to copy {path} from the image into a volume: {reason}"))
-        })?;
+            return Err(failure(format!(
+                "failed to copy {path} from the image into a volume: {source}"
+            )));
+        }
     }
     Ok(())
 }
@@ -213,6 +224,7 @@ fn populate_subpath(
     if subpath.as_os_str().is_empty() {
         return copy_up::populate(root, target, volume);
     }
+
     let Ok(file) = mounts::subpath::open(volume, subpath) else { return Ok(()) };
     let path = crate::inode::descriptor_path(&file);
     if path.is_dir() { copy_up::populate(root, target, &path) } else { Ok(()) }

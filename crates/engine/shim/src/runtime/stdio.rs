@@ -4,6 +4,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, socketpair};
 
+use crate::error::{Context, OperationError};
 use crate::runtime::pipe::{input_pipe, output_pipe, receive_descriptors};
 
 /// The child's stdin, stdout and stderr.
@@ -25,7 +26,10 @@ impl ParentStdio {
 }
 
 /// Creates the pipes for a command. Stdout and stderr share a pipe unless `separate_stderr` is set.
-pub fn pipes(with_input: bool, separate_stderr: bool) -> Result<(ChildStdio, ParentStdio), String> {
+pub fn pipes(
+    with_input: bool,
+    separate_stderr: bool,
+) -> Result<(ChildStdio, ParentStdio), OperationError> {
     // Use a pipe even without input: the host's /dev/null must not leak into a container, and the container's is untrusted.
     let (stdin, input) = input_pipe()?;
     let (output, stdout) = output_pipe()?;
@@ -33,20 +37,23 @@ pub fn pipes(with_input: bool, separate_stderr: bool) -> Result<(ChildStdio, Par
         let (errors, stderr) = output_pipe()?;
         (Some(errors), stderr)
     } else {
-        (None, stdout.try_clone().map_err(|e| format!("failed to duplicate pipe: {e}"))?)
+        (None, stdout.try_clone().context("failed to duplicate pipe")?)
     };
+
     let parent =
         ParentStdio { input: with_input.then_some(input), outputs: [Some(output), errors] };
     Ok(([stdin, stdout, stderr], parent))
 }
 
 /// Creates the socket over which the child sends its PTY master. Until then, the socket serves as all three standard streams.
-pub fn terminal_socket() -> Result<(ChildStdio, OwnedFd), String> {
+pub fn terminal_socket() -> Result<(ChildStdio, OwnedFd), OperationError> {
     let (parent, child) =
         socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)
-            .map_err(|e| format!("failed to create socket pair: {e}"))?;
-    let copy = || child.try_clone().map_err(|e| format!("failed to duplicate socket: {e}"));
-    Ok(([copy()?, copy()?, child], parent))
+            .context("failed to create socket pair")?;
+
+    let stdin = child.try_clone().context("failed to duplicate socket")?;
+    let stdout = child.try_clone().context("failed to duplicate socket")?;
+    Ok(([stdin, stdout, child], parent))
 }
 
 /// Receives the PTY master from the child.

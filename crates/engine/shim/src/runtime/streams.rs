@@ -5,7 +5,17 @@ use std::os::fd::OwnedFd;
 
 use super::pipe::{input_pipe, output_pipe, receive_descriptors};
 use super::stdio::{ChildStdio, terminal_socket};
+use crate::error::{Context, OperationError};
 use crate::plan::StandardStreams;
+
+/// Error from completing the streams after container setup.
+#[derive(Debug, thiserror::Error)]
+pub enum StreamsError {
+    #[error("failed to receive the container's terminal")]
+    NoTerminal,
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
 
 /// The shim's ends of the streams.
 pub struct Streams {
@@ -24,22 +34,23 @@ pub enum PendingStreams {
 
 impl Streams {
     /// Creates the streams.
-    pub fn open(kind: StandardStreams) -> Result<(ChildStdio, PendingStreams), String> {
+    pub fn open(kind: StandardStreams) -> Result<(ChildStdio, PendingStreams), OperationError> {
         if kind == StandardStreams::Terminal {
             let (child, socket) = terminal_socket()?;
             return Ok((child, PendingStreams::Terminal(socket)));
         }
+
         let (stdin, input) = if kind == StandardStreams::InputAndOutput {
             let (stdin, input) = input_pipe()?;
             (stdin, Some(input))
         } else {
             // The main process replaces this with the container's /dev/null.
-            let null =
-                File::open("/dev/null").map_err(|e| format!("failed to open /dev/null: {e}"))?;
+            let null = File::open("/dev/null").context("failed to open /dev/null")?;
             (null.into(), None)
         };
         let (output, stdout) = output_pipe()?;
         let (errors, stderr) = output_pipe()?;
+
         let streams = Streams { input, outputs: [Some(output), Some(errors)] };
         Ok(([stdin, stdout, stderr], PendingStreams::Pipes(streams)))
     }
@@ -47,16 +58,14 @@ impl Streams {
 
 impl PendingStreams {
     /// Returns the final streams. Must be called after container setup.
-    pub fn finish(self) -> Result<Streams, String> {
+    pub fn finish(self) -> Result<Streams, StreamsError> {
         let socket = match self {
             Self::Pipes(streams) => return Ok(streams),
             Self::Terminal(socket) => socket,
         };
-        let terminal = receive_descriptors(&socket)
-            .pop()
-            .ok_or("failed to receive the container's terminal")?;
-        let input =
-            terminal.try_clone().map_err(|e| format!("failed to duplicate terminal: {e}"))?;
+
+        let terminal = receive_descriptors(&socket).pop().ok_or(StreamsError::NoTerminal)?;
+        let input = terminal.try_clone().context("failed to duplicate terminal")?;
         Ok(Streams { input: Some(input), outputs: [Some(terminal), None] })
     }
 }

@@ -22,16 +22,19 @@ const PTMX: &str = "ptmx";
 ///
 /// `owner` is the UID of the terminal's owner in the current user namespace.
 pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
-    open_pty_pair(size, owner)
-        .and_then(|(master, terminal)| {
-            send_descriptors(libc::STDIN_FILENO, b"t", &[master.as_raw_fd()])?;
-            for target in 0..=2 {
-                // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
-                Errno::result(unsafe { libc::dup2(terminal.as_raw_fd(), target) })?;
-            }
-            Ok(())
-        })
+    connect_streams(size, owner)
         .map_err(|e| failure(format!("failed to open terminal in {DEVPTS_DIR}: {}", e.desc())))
+}
+
+fn connect_streams(size: TerminalSize, owner: u32) -> nix::Result<()> {
+    let (master, terminal) = open_pty_pair(size, owner)?;
+    send_descriptors(libc::STDIN_FILENO, b"t", &[master.as_raw_fd()])?;
+
+    for target in 0..=2 {
+        // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
+        Errno::result(unsafe { libc::dup2(terminal.as_raw_fd(), target) })?;
+    }
+    Ok(())
 }
 
 /// Lets every user of the container open the terminal on stdout for writing, as with a pipe.
@@ -61,11 +64,13 @@ fn open_pty_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedF
     if fstatfs(&dir)?.filesystem_type() != DEVPTS_SUPER_MAGIC {
         return Err(Errno::ENODEV);
     }
+
     // The terminal is owned by the filesystem UID that opens it.
     setfsuid(Uid::from_raw(owner));
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
     let resolve = ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS;
     let master = openat2(&dir, PTMX, OpenHow::new().flags(flags).resolve(resolve))?;
+
     let unlocked: libc::c_int = 0;
     let size =
         libc::winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };

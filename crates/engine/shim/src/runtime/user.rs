@@ -8,7 +8,7 @@ use pathrs::Root;
 use rustix::fs::{CWD, Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, openat2};
 use swarm_logging::excerpt;
 
-use super::failure;
+use crate::error::Context;
 use crate::inode::Inode;
 use crate::wire::Failure;
 
@@ -17,6 +17,17 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 
 /// Largest ID that Docker accepts. Many programs store IDs as signed 32-bit integers.
 const MAX_ID: u32 = i32::MAX.cast_unsigned();
+
+/// The reason why a user or a group cannot be resolved. The messages are Docker's.
+#[derive(Debug, thiserror::Error)]
+pub enum UserError {
+    #[error("unable to find user {}: no matching entries in passwd file", excerpt(.0))]
+    UnknownUser(String),
+    #[error("unable to find group {}: no matching entries in group file", excerpt(.0))]
+    UnknownGroup(String),
+    #[error("uids and gids must be in range 0-{MAX_ID}")]
+    IdOutOfRange,
+}
 
 /// The user and groups of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,14 +48,15 @@ impl User {
     /// Switches this process to the user and its groups. Capabilities are preserved.
     pub fn apply(&self) -> Result<(), Failure> {
         let groups: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
-        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let uid = Uid::from_raw(self.uid);
+        let gid = Gid::from_raw(self.gid);
+
         nix::unistd::setgroups(&groups)
             .and_then(|()| nix::unistd::setresgid(gid, gid, gid))
             .and_then(|()| nix::sys::prctl::set_keepcaps(true))
             .and_then(|()| nix::unistd::setresuid(uid, uid, uid))
-            .map_err(|e| {
-                failure(format!("failed to switch to user {}:{}: {e}", self.uid, self.gid))
-            })
+            .with_context(|| format!("failed to switch to user {}:{}", self.uid, self.gid))?;
+        Ok(())
     }
 }
 
@@ -72,10 +84,14 @@ impl AccountFiles for CurrentRoot {
         // The caller is subject to the container's device rules but still has all capabilities, so a symlink into /proc
         // could expose the kernel log or, in a shared PID namespace, host files.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let file = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS).ok();
-        file.filter(|file| fstatfs(file).is_ok_and(|stat| stat.f_type != PROC_SUPER_MAGIC))
-            .map(|file| read_limited(file.into()))
-            .unwrap_or_default()
+        let Ok(file) = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS) else {
+            return String::new();
+        };
+
+        match fstatfs(&file) {
+            Ok(stat) if stat.f_type != PROC_SUPER_MAGIC => read_limited(file.into()),
+            _ => String::new(),
+        }
     }
 }
 
@@ -93,37 +109,62 @@ pub fn resolve(
     accounts: &impl AccountFiles,
     user: &str,
     extra_groups: &[String],
-) -> Result<User, String> {
+) -> Result<User, UserError> {
     let passwd = accounts.read("/etc/passwd");
     let group_file = accounts.read("/etc/group");
+
     let (name, group) = match user.split_once(':') {
         Some((name, group)) => (name, Some(group).filter(|group| !group.is_empty())),
         None => (user, None),
     };
     let name = if name.is_empty() { "0" } else { name };
-    let entry = passwd.lines().map(split_fields).find(|f| f.len() >= 4 && entry_matches(f, name));
-    let (account, uid, primary_gid, home) = match &entry {
-        Some(f) => (f[0], parse_id(f[2]), parse_id(f[3]), f.get(5).copied().unwrap_or("/")),
-        None => ("", parse_unlisted_id(name)?, Some(0), "/"),
-    };
-    let uid = uid.ok_or_else(|| {
-        format!("unable to find user {}: no matching entries in passwd file", excerpt(name))
-    })?;
+
+    let account = find_account(&passwd, name)?;
     let gid = match group {
         Some(group) => group_id(&group_file, group)?,
-        None => primary_gid.unwrap_or(0),
+        None => account.gid,
     };
+
+    // An explicit group replaces the memberships that the group file lists.
     let mut groups = vec![gid];
-    if group.is_none() && !account.is_empty() {
-        groups.extend(member_group_ids(&group_file, account));
+    if group.is_none() && !account.name.is_empty() {
+        groups.extend(member_group_ids(&group_file, account.name));
     }
     for group in extra_groups {
         groups.push(group_id(&group_file, group)?);
     }
     groups.sort_unstable();
     groups.dedup();
-    let home = if home.is_empty() { "/" } else { home };
-    Ok(User { uid, gid, groups, home: home.to_owned() })
+
+    Ok(User { uid: account.uid, gid, groups, home: account.home.to_owned() })
+}
+
+/// An entry of `/etc/passwd`, or the defaults for a numeric ID without one.
+struct Account<'a> {
+    /// Empty if there is no entry.
+    name: &'a str,
+    uid: u32,
+    gid: u32,
+    home: &'a str,
+}
+
+fn find_account<'a>(passwd: &'a str, user: &str) -> Result<Account<'a>, UserError> {
+    let unknown = || UserError::UnknownUser(user.to_owned());
+
+    // The format is `NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL`.
+    let mut entries = passwd.lines().map(split_fields);
+    let Some(fields) = entries.find(|fields| fields.len() >= 4 && entry_matches(fields, user))
+    else {
+        let uid = parse_unlisted_id(user)?.ok_or_else(unknown)?;
+        return Ok(Account { name: "", uid, gid: 0, home: "/" });
+    };
+
+    Ok(Account {
+        name: fields[0],
+        uid: parse_id(fields[2]).ok_or_else(unknown)?,
+        gid: parse_id(fields[3]).unwrap_or(0),
+        home: fields.get(5).copied().filter(|home| !home.is_empty()).unwrap_or("/"),
+    })
 }
 
 fn split_fields(line: &str) -> Vec<&str> {
@@ -139,32 +180,35 @@ fn entry_matches(entry: &[&str], name: &str) -> bool {
     entry[0] == name || (parse_id(name).is_some() && parse_id(entry[2]) == parse_id(name))
 }
 
-fn group_id(groups: &str, group: &str) -> Result<u32, String> {
+fn group_id(groups: &str, group: &str) -> Result<u32, UserError> {
     let entry = groups.lines().map(split_fields).find(|f| f.len() >= 3 && entry_matches(f, group));
     let id = match entry {
         Some(fields) => parse_id(fields[2]),
         None => parse_unlisted_id(group)?,
     };
-    id.ok_or_else(|| {
-        format!("unable to find group {}: no matching entries in group file", excerpt(group))
-    })
+    id.ok_or_else(|| UserError::UnknownGroup(group.to_owned()))
 }
 
 /// Parses an ID that has no entry in the account files. Returns `None` if `text` is not a number.
-fn parse_unlisted_id(text: &str) -> Result<Option<u32>, String> {
+fn parse_unlisted_id(text: &str) -> Result<Option<u32>, UserError> {
     let Ok(id) = text.parse::<i64>() else { return Ok(None) };
-    let id = u32::try_from(id).ok().filter(|id| *id <= MAX_ID);
-    id.map(Some).ok_or_else(|| format!("uids and gids must be in range 0-{MAX_ID}"))
+    match u32::try_from(id) {
+        Ok(id) if id <= MAX_ID => Ok(Some(id)),
+        _ => Err(UserError::IdOutOfRange),
+    }
 }
 
 /// Returns the IDs of the groups that list `account` as a member.
 fn member_group_ids(groups: &str, account: &str) -> Vec<u32> {
-    groups
-        .lines()
-        .map(split_fields)
-        .filter(|f| f.len() >= 4 && f[3].split(',').any(|member| member == account))
-        .filter_map(|f| parse_id(f[2]))
-        .collect()
+    let mut ids = Vec::new();
+    for line in groups.lines() {
+        if let [_name, _password, gid, members, ..] = split_fields(line)[..]
+            && members.split(',').any(|member| member == account)
+        {
+            ids.extend(parse_id(gid));
+        }
+    }
+    ids
 }
 
 #[cfg(test)]
@@ -201,15 +245,17 @@ mod tests {
     #[test]
     fn rejects_ids_out_of_range() {
         for user in ["-1", "2147483648", "0:2147483648"] {
-            let error = resolve(&FakeAccounts, user, &[]).unwrap_err();
+            let error = resolve(&FakeAccounts, user, &[]).unwrap_err().to_string();
             assert_eq!(error, "uids and gids must be in range 0-2147483647");
         }
     }
 
     #[test]
     fn error_includes_unknown_name() {
-        let error = resolve(&FakeAccounts, "nobody", &[]).unwrap_err();
+        let error = resolve(&FakeAccounts, "nobody", &[]).unwrap_err().to_string();
         assert!(error.contains("nobody"), "{error}");
-        assert!(resolve(&FakeAccounts, "web:nogroup", &[]).unwrap_err().contains("nogroup"));
+        assert!(
+            resolve(&FakeAccounts, "web:nogroup", &[]).unwrap_err().to_string().contains("nogroup")
+        );
     }
 }

@@ -6,6 +6,7 @@
 //! mounts are ID-mapped, so files keep their on-disk IDs, and containers with and without a user namespace can share a
 //! volume.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -20,18 +21,31 @@ use nix::sys::statfs::{
 };
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 
-use super::failure;
 use super::user::User;
+use crate::error::{Context, OperationError};
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::VOLUME_DATA_DIR;
 use crate::plan::{Plan, PlanMount, USERNS_ERROR_CODE};
-use crate::spec::{IdMap, NetworkMode};
+use crate::spec::{IdMap, NetworkMode, UnmappedId};
 use crate::wire::Failure;
 
 /// Request that opens the user namespace owning another namespace; see ioctl_ns(2).
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 /// Preserves capabilities across UID changes; see capabilities(7).
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 1 << 2;
+
+/// The reason why a container cannot run in a user namespace.
+#[derive(Debug, thiserror::Error)]
+enum UsernsError {
+    #[error("container uses the host network")]
+    HostNetwork,
+    #[error("network namespace is owned by the host's user namespace")]
+    OwnedByHost,
+    #[error(transparent)]
+    Unmapped(#[from] UnmappedId),
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
 
 /// A container's user namespace.
 pub struct UserNamespace {
@@ -53,18 +67,19 @@ impl UserNamespace {
 
     /// Verifies that the filesystems of all bind mounts and volumes support ID mapping, and that the owners of their
     /// top directories are mapped.
-    fn check_mounts(&self, plan: &Plan, map: &IdMap) -> Result<(), String> {
+    fn check_mounts(&self, plan: &Plan, map: &IdMap) -> Result<(), UsernsError> {
         for mount in &plan.mounts {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
             let Some(namespace) = self.idmap_fd(source) else { continue };
             // A missing source is reported when it is mounted.
             let Ok(meta) = fs::metadata(source) else { continue };
+
             let subject = format!("the owner of {}", source.display());
             map.check(&subject, meta.uid(), &[meta.gid()])?;
+
             let mapped = Attributes { user_namespace: Some(namespace), ..Attributes::default() };
-            DetachedMount::open(source, *recursive, mapped).map_err(|error| {
-                let source = source.display();
-                format!("filesystem of {source} does not support ID-mapped mounts: {error}")
+            DetachedMount::open(source, *recursive, mapped).with_context(|| {
+                format!("filesystem of {} does not support ID-mapped mounts", source.display())
             })?;
         }
         Ok(())
@@ -76,13 +91,15 @@ impl UserNamespace {
         let unmapped = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
         let is_pseudo_fs =
             statfs(source).is_ok_and(|stat| unmapped.contains(&stat.filesystem_type()));
+
         let kind = fs::metadata(source).map(|meta| meta.file_type());
         let is_device = kind.is_ok_and(|kind| kind.is_char_device() || kind.is_block_device());
+
         (!is_pseudo_fs && !is_device).then_some(self.namespace.as_raw_fd())
     }
 
     /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the container's root filesystem.
-    pub fn with_idmapped_volume<E: From<String>>(
+    pub fn with_idmapped_volume<E: From<OperationError>>(
         &self,
         volume: &Path,
         f: impl FnOnce(&Path) -> Result<(), E>,
@@ -94,33 +111,29 @@ impl UserNamespace {
             Some(dir) if volume.ends_with(VOLUME_DATA_DIR) => (dir, target.join(VOLUME_DATA_DIR)),
             _ => (volume, target.to_owned()),
         };
+
         let mapped = fs::create_dir_all(target).and_then(|()| {
             let user_namespace = self.idmap_fd(dir);
             let mapped = Attributes { private: true, user_namespace, ..Attributes::default() };
             let tree = DetachedMount::open(dir, dir != volume, mapped)?;
             tree.attach(File::open(target)?.as_fd())
         });
-        mapped
-            .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", dir.display()))?;
+        mapped.with_context(|| format!("failed to create ID-mapped mount of {}", dir.display()))?;
+
         let result = f(&mapped_volume);
         let _ = umount2(target, MntFlags::MNT_DETACH);
         result
     }
 
     /// Sets the filesystem IDs so that files created by this process and its children are owned by the container's root user.
-    pub fn set_fs_ids_to_root(&self) -> Result<(), Failure> {
-        let set_securebits = |bits: libc::c_ulong| {
-            // SAFETY: all arguments are integers.
-            Errno::result(unsafe { libc::prctl(libc::PR_SET_SECUREBITS, bits) })
-        };
-        set_securebits(SECBIT_NO_SETUID_FIXUP)
-            .map(|_| {
-                setfsgid(Gid::from_raw(self.root.1));
-                setfsuid(Uid::from_raw(self.root.0));
-            })
-            .and_then(|()| set_securebits(0))
-            .map(drop)
-            .map_err(|e| failure(format!("failed to set filesystem IDs to container root: {e}")))
+    pub fn set_fs_ids_to_root(&self) -> Result<(), OperationError> {
+        const OPERATION: &str = "failed to set filesystem IDs to container root";
+        let (uid, gid) = self.root;
+
+        set_securebits(SECBIT_NO_SETUID_FIXUP).context(OPERATION)?;
+        setfsgid(Gid::from_raw(gid));
+        setfsuid(Uid::from_raw(uid));
+        set_securebits(0).context(OPERATION)
     }
 
     /// Prepares the main process to enter the namespace as `user`.
@@ -130,34 +143,47 @@ impl UserNamespace {
     }
 }
 
+fn set_securebits(bits: libc::c_ulong) -> nix::Result<()> {
+    // SAFETY: all arguments are integers.
+    Errno::result(unsafe { libc::prctl(libc::PR_SET_SECUREBITS, bits) }).map(drop)
+}
+
 /// Creates a failure that would not occur in the host's user namespace.
-pub fn userns_failure(message: String) -> Failure {
-    Failure { message, code: USERNS_ERROR_CODE }
+pub fn userns_failure(error: impl Display) -> Failure {
+    Failure { message: error.to_string(), code: USERNS_ERROR_CODE }
 }
 
 /// Rejects a user with IDs that the container's user namespace does not map.
-pub fn check_user(plan: &Plan, user: &User) -> Result<(), String> {
+pub fn check_user(plan: &Plan, user: &User) -> Result<(), UnmappedId> {
     let Some(map) = &plan.id_map else { return Ok(()) };
     map.check(&format!("user {}:{}", user.uid, user.gid), user.uid, &user.groups)
 }
 
 /// Opens the user namespace that owns the container's network namespace.
-fn open_owning_userns(network: &NetworkMode) -> Result<OwnedFd, String> {
+fn open_owning_userns(network: &NetworkMode) -> Result<OwnedFd, UsernsError> {
     let NetworkMode::Namespace(path) = network else {
-        return Err("container uses the host network".to_owned());
+        return Err(UsernsError::HostNetwork);
     };
-    let open_error = |e: io::Error| format!("failed to open {}: {e}", path.display());
-    let network = File::open(path).map_err(open_error)?;
-    // SAFETY: the request takes no argument. The returned descriptor is checked and has no other owner.
+
+    let owner =
+        open_foreign_owner(path).with_context(|| format!("failed to open {}", path.display()))?;
+    owner.ok_or(UsernsError::OwnedByHost)
+}
+
+/// Opens the user namespace that owns the namespace at `path`, unless it is that of this process.
+fn open_foreign_owner(path: &Path) -> io::Result<Option<OwnedFd>> {
+    let namespace = File::open(path)?;
+    // SAFETY: the request takes no argument. The returned descriptor is checked and has no other
+    // owner.
     let owner = unsafe {
-        let fd = Errno::result(libc::ioctl(network.as_raw_fd(), NS_GET_USERNS));
-        File::from_raw_fd(fd.map_err(|e| open_error(e.into()))?)
+        let fd = Errno::result(libc::ioctl(namespace.as_raw_fd(), NS_GET_USERNS))?;
+        File::from_raw_fd(fd)
     };
-    let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(open_error);
-    if inode(owner.metadata())? == inode(fs::metadata("/proc/self/ns/user"))? {
-        return Err("network namespace is owned by the host's user namespace".to_owned());
+
+    if owner.metadata()?.ino() == fs::metadata("/proc/self/ns/user")?.ino() {
+        return Ok(None);
     }
-    Ok(owner.into())
+    Ok(Some(owner.into()))
 }
 
 /// Parameters for moving a container's main process into its user namespace.
@@ -177,18 +203,17 @@ impl AsRawFd for UsernsEntry {
 
 impl UsernsEntry {
     /// Enters the namespace. The process gains all capabilities inside it and loses all capabilities outside.
-    pub fn enter(&self) -> Result<(), Failure> {
+    pub fn enter(&self) -> Result<(), OperationError> {
+        const OPERATION: &str = "failed to enter user namespace";
+
         // SAFETY: the process that created the container keeps the descriptor open for this process.
         let namespace = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.namespace) };
-        setns(namespace, CloneFlags::CLONE_NEWUSER)
-            .and_then(|()| {
-                if self.unshare_mounts {
-                    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS)
-                } else {
-                    Ok(())
-                }
-            })
-            .map_err(|e| failure(format!("failed to enter user namespace: {e}")))
+        setns(namespace, CloneFlags::CLONE_NEWUSER).context(OPERATION)?;
+
+        if self.unshare_mounts {
+            unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS).context(OPERATION)?;
+        }
+        Ok(())
     }
 
     pub fn switch_user(&self) -> Result<(), Failure> {

@@ -9,6 +9,15 @@ pub enum IdKind {
     Group,
 }
 
+/// A container ID that the user namespace does not map to a host ID.
+#[derive(Debug, thiserror::Error)]
+#[error("ID {id} of {subject} is not mapped in a private user namespace")]
+pub struct UnmappedId {
+    id: u32,
+    /// What has the ID, such as `a file in the image`.
+    subject: String,
+}
+
 /// The mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID in the container, the
 /// first ID on the host, and the number of IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,14 +44,18 @@ impl IdMap {
     }
 
     /// Fails if one of the container IDs is not mapped. `subject` describes what has these IDs.
-    pub fn check(&self, subject: &str, uid: u32, gids: &[u32]) -> Result<(), String> {
-        let ids = gids.iter().map(|gid| (IdKind::Group, *gid));
-        let mut ids = std::iter::once((IdKind::User, uid)).chain(ids);
-        match ids.find(|(kind, id)| self.to_host(*kind, *id).is_none()) {
-            Some((_, id)) => {
-                Err(format!("ID {id} of {subject} is not mapped in a private user namespace"))
-            }
-            None => Ok(()),
+    pub fn check(&self, subject: &str, uid: u32, gids: &[u32]) -> Result<(), UnmappedId> {
+        self.check_id(subject, IdKind::User, uid)?;
+        for gid in gids {
+            self.check_id(subject, IdKind::Group, *gid)?;
+        }
+        Ok(())
+    }
+
+    fn check_id(&self, subject: &str, kind: IdKind, id: u32) -> Result<(), UnmappedId> {
+        match self.to_host(kind, id) {
+            Some(_) => Ok(()),
+            None => Err(UnmappedId { id, subject: subject.to_owned() }),
         }
     }
 
@@ -54,6 +67,7 @@ impl IdMap {
     }
 }
 
+/// Maps `id` from the range of `count` IDs that starts at `from` to the one that starts at `to`.
 fn translate(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
     id.checked_sub(from).filter(|offset| *offset < count)?.checked_add(to)
 }
@@ -69,7 +83,12 @@ mod tests {
         assert_eq!(to_host(IdKind::User), [Some(5000), Some(99), None]);
         assert_eq!(to_host(IdKind::Group), [Some(5000), Some(5099), None]);
         assert_eq!([5000, 0].map(|id| map.to_container(IdKind::User, id)), [Some(0), None]);
-        assert!(map.check("a file", 99, &[0, 100]).unwrap_err().starts_with("ID 100 of a file"));
+        assert!(
+            map.check("a file", 99, &[0, 100])
+                .unwrap_err()
+                .to_string()
+                .starts_with("ID 100 of a file")
+        );
         let json = serde_json::to_string(&map).unwrap();
         assert_eq!(serde_json::from_str::<IdMap>(&json).unwrap(), map);
     }

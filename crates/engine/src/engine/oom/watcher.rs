@@ -37,12 +37,13 @@ impl OomWatcher {
         } else {
             let group = Path::new(ROOT).join("memory").join(relative);
             let path = group.join("memory.oom_control");
-            let (fd, control) =
-                (eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?, File::open(&path)?);
+            let fd = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+            let control = File::open(&path)?;
             let registration = format!("{} {}", fd.as_raw_fd(), control.as_raw_fd());
             fs::write(group.join("cgroup.event_control"), registration)?;
             (fd, Interest::READABLE, path)
         };
+
         // SAFETY: the descriptor is open and remains open for the lifetime of its `OwnedFd`.
         let notifications = unsafe { AsyncFd::register_with_interest(fd, interest) }?;
         Ok(Self { notifications, interest, state_file })
@@ -60,9 +61,7 @@ impl OomWatcher {
         let text = fs::read_to_string(&self.state_file).unwrap_or_default();
         OomState {
             kills: parse_oom_kills(&text).unwrap_or(0),
-            is_blocked: ["oom_kill_disable 1", "under_oom 1"]
-                .iter()
-                .all(|line| text.contains(line)),
+            is_blocked: text.contains("oom_kill_disable 1") && text.contains("under_oom 1"),
         }
     }
 }

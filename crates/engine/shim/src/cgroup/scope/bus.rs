@@ -25,9 +25,22 @@ pub enum BusError {
     /// A unit with the same name is still loaded.
     #[error("the unit already exists")]
     UnitExists,
-    /// The call was rejected, or its job failed.
+    /// systemd rejected the handshake with this response.
+    #[error("authentication failed: {0}")]
+    Authentication(String),
+    /// systemd rejected the call with this message.
     #[error("{0}")]
-    Failed(String),
+    Rejected(String),
+    /// The job of the call ended with a result other than `done`.
+    #[error("the job ended with result {0:?}")]
+    JobFailed(String),
+}
+
+impl BusError {
+    /// Returns whether a retry is pointless.
+    pub fn is_permanent(&self) -> bool {
+        !matches!(self, Self::Io(_) | Self::UnitExists)
+    }
 }
 
 /// Returns the PID of systemd in the caller's PID namespace, or 0 if it is outside of it.
@@ -59,13 +72,15 @@ fn connect() -> Result<BufReader<UnixStream>, BusError> {
     let mut stream = UnixStream::connect(SOCKET)?;
     stream.set_read_timeout(Some(CALL_TIMEOUT))?;
     stream.write_all(HANDSHAKE)?;
+
     // systemd can overlook a message that arrives together with the handshake, so wait for its response first.
-    let (mut reader, mut response) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut response = String::new();
     if reader.by_ref().take(MAX_HANDSHAKE_RESPONSE_LEN).read_line(&mut response)? == 0 {
         return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
     }
     if !response.starts_with("OK ") {
-        return Err(BusError::Failed(format!("authentication failed: {}", response.trim())));
+        return Err(BusError::Authentication(response.trim().to_owned()));
     }
     Ok(reader)
 }
@@ -75,16 +90,17 @@ fn run_job(call: &[u8]) -> Result<(), BusError> {
     let deadline = Instant::now() + CALL_TIMEOUT;
     let mut connection = connect()?;
     connection.get_mut().write_all(call)?;
+
     let mut queued = None;
     while Instant::now() < deadline {
         match Message::read(&mut connection)? {
             Message::JobQueued(job) => queued = Some(job),
             Message::Error { name, .. } if name == UNIT_EXISTS => return Err(BusError::UnitExists),
-            Message::Error { text, .. } => return Err(BusError::Failed(text)),
+            Message::Error { text, .. } => return Err(BusError::Rejected(text)),
             Message::JobRemoved { job, result } if queued.as_ref() == Some(&job) => {
                 return match result.as_str() {
                     "done" => Ok(()),
-                    _ => Err(BusError::Failed(format!("the job ended with result {result:?}"))),
+                    _ => Err(BusError::JobFailed(result)),
                 };
             }
             Message::JobRemoved { .. } | Message::Other => {}

@@ -10,6 +10,9 @@ const NATIVE_ENDIAN: u8 = if cfg!(target_endian = "little") { b'l' } else { b'B'
 const PROTOCOL_VERSION: u8 = 1;
 /// Length of the header up to its first field.
 const FIXED_HEADER_LEN: usize = 16;
+/// Offsets of the length of the body and of the header fields in the fixed header.
+const BODY_LEN_OFFSET: usize = 4;
+const FIELDS_LEN_OFFSET: usize = 12;
 /// Maximum length of the header fields or the body of a received message.
 const MAX_PART_LEN: usize = 1 << 24;
 
@@ -61,11 +64,14 @@ impl Encoder {
     }
 
     fn array(&mut self, alignment: usize, elements: impl FnOnce(&mut Self)) {
+        // The length precedes the elements, so it is filled in afterwards. It excludes the padding.
         self.u32(0);
         let length_end = self.0.len();
+
         self.align(alignment);
         let start = self.0.len();
         elements(self);
+
         let size = length(self.0.len() - start);
         self.0[length_end - 4..length_end].copy_from_slice(&size.to_ne_bytes());
     }
@@ -121,6 +127,7 @@ impl Encoder {
         message.u32(length(self.0.len()));
         // The serial number is constant because a connection makes only one call.
         message.u32(1);
+
         message.array(8, |encoder| {
             for (code, kind, text) in [
                 (FIELD_PATH, "o", "/org/freedesktop/systemd1"),
@@ -135,6 +142,7 @@ impl Encoder {
                 if kind == "g" { encoder.signature(text) } else { encoder.string(text) }
             }
         });
+
         message.align(8);
         message.0.extend(self.0);
         message.0
@@ -207,18 +215,20 @@ pub enum Message {
 impl Message {
     /// Reads the next message.
     pub fn read(input: &mut impl Read) -> io::Result<Self> {
-        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed D-Bus message");
         let mut header = [0; FIXED_HEADER_LEN];
         input.read_exact(&mut header)?;
-        let length_at = |position| {
-            let len = Decoder { bytes: &header, position }.u32();
-            len.filter(|len| *len <= MAX_PART_LEN && header[0] == NATIVE_ENDIAN)
-        };
-        let (body_len, fields_len) = length_at(4).zip(length_at(12)).ok_or_else(malformed)?;
+        let [byte_order, kind, ..] = header;
+        if byte_order != NATIVE_ENDIAN {
+            return Err(malformed());
+        }
+        let body_len = part_len(&header, BODY_LEN_OFFSET)?;
+        let fields_len = part_len(&header, FIELDS_LEN_OFFSET)?;
+
         let body_start = fields_len.next_multiple_of(8);
         let mut rest = vec![0; body_start + body_len];
         input.read_exact(&mut rest)?;
-        Self::decode(header[1], &rest[..fields_len], &rest[body_start..]).ok_or_else(malformed)
+
+        Self::decode(kind, &rest[..fields_len], &rest[body_start..]).ok_or_else(malformed)
     }
 
     fn decode(kind: u8, fields: &[u8], body: &[u8]) -> Option<Self> {
@@ -231,12 +241,25 @@ impl Message {
                 text: body.string().unwrap_or_default().to_owned(),
             },
             _ if field(FIELD_MEMBER) == Some("JobRemoved") => {
-                let (_id, job, _unit) = (body.u32()?, body.string()?, body.string()?);
-                Self::JobRemoved { job: job.to_owned(), result: body.string()?.to_owned() }
+                let _id = body.u32()?;
+                let job = body.string()?.to_owned();
+                let _unit = body.string()?;
+                let result = body.string()?.to_owned();
+                Self::JobRemoved { job, result }
             }
             _ => Self::Other,
         })
     }
+}
+
+/// Reads the length at `position` in the fixed header.
+fn part_len(header: &[u8], position: usize) -> io::Result<usize> {
+    let len = Decoder { bytes: header, position }.u32();
+    len.filter(|len| *len <= MAX_PART_LEN).ok_or_else(malformed)
+}
+
+fn malformed() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "malformed D-Bus message")
 }
 
 #[cfg(test)]

@@ -36,10 +36,13 @@ impl Default for Slice {
 impl Slice {
     /// Parses a name such as `a-b.slice`.
     pub fn parse(name: &str) -> Option<Self> {
-        let stem = name.strip_suffix(SUFFIX).filter(|_| name.len() <= MAX_NAME_LEN)?;
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":_.\\".contains(c);
-        let is_valid = |level: &str| !level.is_empty() && level.chars().all(is_allowed);
-        (stem == ROOT || stem.split('-').all(is_valid)).then(|| Self { stem: stem.to_owned() })
+        if name.len() > MAX_NAME_LEN {
+            return None;
+        }
+
+        let stem = name.strip_suffix(SUFFIX)?;
+        let is_valid = stem == ROOT || stem.split('-').all(is_valid_level);
+        is_valid.then(|| Self { stem: stem.to_owned() })
     }
 
     /// Returns the slice whose cgroup is `path`.
@@ -61,12 +64,13 @@ impl Slice {
         if self.stem == ROOT {
             return path;
         }
+
+        // Each level repeats the names of its ancestors: `a-b.slice` is at `/a.slice/a-b.slice`.
         let ends = self.stem.match_indices('-').map(|(index, _)| index).chain([self.stem.len()]);
-        for stem in ends.map(|end| &self.stem[..end]) {
-            let is_reserved = stem.starts_with(['_', '.'])
-                || stem.starts_with("cgroup.")
-                || RESERVED_NAMES.contains(&stem);
-            path.extend([if is_reserved { "/_" } else { "/" }, stem, SUFFIX]);
+        for end in ends {
+            let stem = &self.stem[..end];
+            let separator = if needs_escape(stem) { "/_" } else { "/" };
+            path.extend([separator, stem, SUFFIX]);
         }
         path
     }
@@ -82,4 +86,13 @@ impl Slice {
             Self { stem: prefix + child.stem.as_str() }
         }
     }
+}
+
+fn is_valid_level(level: &str) -> bool {
+    !level.is_empty() && level.chars().all(|c| c.is_ascii_alphanumeric() || ":_.\\".contains(c))
+}
+
+/// Returns whether systemd prepends `_` to the cgroup name of this slice.
+fn needs_escape(stem: &str) -> bool {
+    stem.starts_with(['_', '.']) || stem.starts_with("cgroup.") || RESERVED_NAMES.contains(&stem)
 }

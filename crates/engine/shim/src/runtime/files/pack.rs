@@ -28,6 +28,7 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
     if !(kind.is_dir() || kind.is_file() || kind.is_symlink()) {
         return Err(io::Error::other("a pipe, socket or device cannot be copied"));
     }
+
     let mut packer = Packer { archive: Builder::new(output), hard_links: HashMap::new() };
     start.walk(name.into(), |inode, name| {
         if !name.as_os_str().is_empty() {
@@ -56,6 +57,7 @@ impl<W: Write> Packer<W> {
         let mut header = Header::new_gnu();
         header.set_metadata(metadata);
         header.set_size(0);
+
         if metadata.is_dir() {
             // Joining an empty component adds the trailing slash.
             self.append(header, &name.join(""), None, io::empty())
@@ -80,6 +82,7 @@ impl<W: Write> Packer<W> {
         if metadata.nlink() < 2 {
             return None;
         }
+
         let first =
             self.hard_links.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.into());
         (first != name).then(|| first.clone())

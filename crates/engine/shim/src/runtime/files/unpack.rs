@@ -19,17 +19,22 @@ pub fn unpack(
     options: &UnpackOptions,
 ) -> io::Result<()> {
     check_destination(directory)?;
-    let resolve_owner = |owner: &String| user::resolve(&CurrentRoot, owner, &[]);
-    let owner = options.owner.as_ref().map(resolve_owner).transpose().map_err(io::Error::other)?;
+    let owner = match &options.owner {
+        Some(owner) => Some(user::resolve(&CurrentRoot, owner, &[]).map_err(io::Error::other)?),
+        None => None,
+    };
+
     let mut archive = Archive::new(&mut input);
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(keep_owners && owner.is_none());
+
     // Apply directory metadata last, children first, because extracting a file changes the mtime of its directory.
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let entry = entry?;
         let kind = entry.header().entry_type();
         let Some(path) = destination(directory, &entry.path()?) else { continue };
+
         remove_conflicting(&path, kind, options.replace_types)?;
         if kind == EntryType::Directory {
             directories.push((path, entry));
@@ -37,10 +42,12 @@ pub fn unpack(
             extract(entry, directory, &path, owner.as_ref())?;
         }
     }
+
     directories.sort_by(|a, b| b.0.cmp(&a.0));
     for (path, entry) in directories {
         extract(entry, directory, &path, owner.as_ref())?;
     }
+
     // The sender may still be writing the padding at the end of the archive.
     io::copy(&mut input, &mut io::sink()).map(drop)
 }
@@ -60,9 +67,11 @@ fn extract(
     owner: Option<&User>,
 ) -> io::Result<()> {
     entry.unpack_in(directory)?;
+
     let Some(owner) = owner else { return Ok(()) };
     // Metadata entries create no file.
     let Ok(metadata) = fs::symlink_metadata(path) else { return Ok(()) };
+
     lchown(path, Some(owner.uid), Some(owner.gid))?;
     // Changing the owner clears the setuid and setgid bits.
     if metadata.is_file() { fs::set_permissions(path, metadata.permissions()) } else { Ok(()) }
@@ -77,6 +86,7 @@ fn check_destination(directory: &Path) -> io::Result<()> {
     if !statvfs(directory)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Ok(());
     }
+
     let is_root = metadata.dev() == fs::metadata("/")?.dev();
     let mount = if is_root { "container rootfs" } else { "mounted volume" };
     Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, format!("{mount} is marked read-only")))
@@ -86,16 +96,18 @@ fn check_destination(directory: &Path) -> io::Result<()> {
 /// kept for a directory entry.
 fn remove_conflicting(path: &Path, kind: EntryType, replace_types: bool) -> io::Result<()> {
     let Ok(existing) = fs::symlink_metadata(path) else { return Ok(()) };
-    let conflict = |old: &str, new: &str| {
-        Err(io::Error::other(format!("cannot overwrite {old} {path:?} with {new}")))
-    };
+
     match (kind.is_dir(), existing.is_dir()) {
         (true, _) if path.is_dir() => Ok(()),
         (true, _) if replace_types => fs::remove_file(path),
-        (true, _) => conflict("non-directory", "directory"),
+        (true, _) => Err(type_conflict(path, "non-directory", "directory")),
         (false, true) if replace_types => fs::remove_dir_all(path),
-        (false, true) => conflict("directory", "non-directory"),
+        (false, true) => Err(type_conflict(path, "directory", "non-directory")),
         (false, false) if kind.is_hard_link() => fs::remove_file(path),
         (false, false) => Ok(()),
     }
+}
+
+fn type_conflict(path: &Path, old_type: &str, new_type: &str) -> io::Error {
+    io::Error::other(format!("cannot overwrite {old_type} {path:?} with {new_type}"))
 }

@@ -11,6 +11,7 @@ use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
 use nix::unistd::{ForkResult, Pid};
 use rustix::process::{WaitOptions, wait};
 
+use crate::error::Context;
 use crate::runtime::pipe::pipe;
 use crate::runtime::status::exit;
 use crate::runtime::{capabilities, failure};
@@ -33,7 +34,7 @@ impl Init {
     /// Performs the steps that a custom seccomp profile may deny. Must be called before confinement.
     pub fn prepare() -> Result<Self, Failure> {
         replace_arguments();
-        let (read, write) = pipe().map_err(failure)?;
+        let (read, write) = pipe()?;
         Ok(Self { read, write })
     }
 
@@ -42,15 +43,20 @@ impl Init {
     pub fn fork_command(self, descriptors: &[RawFd]) -> Result<(), Failure> {
         let all = SigSet::all();
         let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
+
         // SAFETY: this process is single-threaded.
         let forked = unsafe { nix::unistd::fork() };
         match forked.map_err(|error| failure(format!("fork: {}", error.desc())))? {
             ForkResult::Child => {
                 // Start a new session so that terminal signals reach only the command's process group.
                 let _ = nix::unistd::setsid();
+
+                // The read ends when init has closed its write end.
                 drop(self.write);
-                let result = File::from(self.read).read_to_end(&mut Vec::new());
-                result.map(drop).map_err(|e| failure(format!("failed to wait for init: {e}")))
+                File::from(self.read)
+                    .read_to_end(&mut Vec::new())
+                    .context("failed to wait for init")?;
+                Ok(())
             }
             ForkResult::Parent { child } => {
                 drop(self.read);
@@ -82,6 +88,7 @@ fn replace_arguments() {
     // Skip the parenthesized process name, which can contain arbitrary characters.
     let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
     let mut addresses = fields.split(' ').skip(ARG_START_FIELD).map(|text| text.parse::<usize>());
+
     if let (Some(Ok(start)), Some(Ok(end))) = (addresses.next(), addresses.next())
         && start != 0
         && end > start + INIT_COMMAND_LINE.len()

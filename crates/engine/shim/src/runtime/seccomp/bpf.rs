@@ -39,28 +39,35 @@ pub fn tables() -> &'static [(u32, u32)] {
 
 /// Parses an array of `struct sock_filter`.
 pub fn decode(bytes: &[u8]) -> Vec<Instruction> {
-    let parse = |&[c0, c1, if_true, if_false, v0, v1, v2, v3]: &[u8; 8]| {
-        let (code, value) = (u16::from_ne_bytes([c0, c1]), u32::from_ne_bytes([v0, v1, v2, v3]));
-        Instruction(code, if_true, if_false, value)
-    };
-    bytes.as_chunks().0.iter().map(parse).collect()
+    let mut program = Vec::new();
+    for &[c0, c1, if_true, if_false, v0, v1, v2, v3] in bytes.as_chunks::<8>().0 {
+        let code = u16::from_ne_bytes([c0, c1]);
+        let value = u32::from_ne_bytes([v0, v1, v2, v3]);
+        program.push(Instruction(code, if_true, if_false, value));
+    }
+    program
 }
 
 /// The inverse of [`decode`].
 pub fn encode(program: &[Instruction]) -> Vec<u8> {
-    let bytes = |&Instruction(code, if_true, if_false, value): &Instruction| {
-        code.to_ne_bytes().into_iter().chain([if_true, if_false]).chain(value.to_ne_bytes())
-    };
-    program.iter().flat_map(bytes).collect()
+    let mut bytes = Vec::new();
+    for &Instruction(code, if_true, if_false, value) in program {
+        bytes.extend(code.to_ne_bytes());
+        bytes.extend([if_true, if_false]);
+        bytes.extend(value.to_ne_bytes());
+    }
+    bytes
 }
 
 /// Returns the action for `data`, which is a prefix of `seccomp_data`. Returns `None` if the program reads beyond it.
 pub fn evaluate(program: &[Instruction], data: &[u32]) -> Option<u32> {
-    let (mut accumulator, mut next) = (0, 0);
+    let mut accumulator = 0;
+    let mut next = 0;
     loop {
         let Instruction(code, if_true, if_false, value) = *program.get(next)?;
         let branch = |condition| usize::from(if condition { if_true } else { if_false });
         next += 1;
+
         match code {
             LOAD => accumulator = *data.get(value as usize / size_of::<u32>())?,
             AND => accumulator &= value,
@@ -79,17 +86,12 @@ pub fn evaluate(program: &[Instruction], data: &[u32]) -> Option<u32> {
 pub fn allowed_ranges(program: &[Instruction]) -> Option<Vec<Instruction>> {
     let mut result = Vec::new();
     for &(arch, first) in tables() {
-        let is_allowed = |number: u32| {
-            (first..first + TABLE_SIZE).contains(&number)
-                && evaluate(program, &[number, arch]) == Some(libc::SECCOMP_RET_ALLOW)
-        };
-        // The numbers at which a range starts or ends.
-        let bounds: Vec<u32> = (first..=first + TABLE_SIZE)
-            .filter(|number| is_allowed(*number) != is_allowed(number.wrapping_sub(1)))
-            .collect();
+        let bounds = range_bounds(program, arch, first);
         if bounds.is_empty() {
             continue;
         }
+
+        // Another architecture skips the load, the search and the return.
         result.extend([
             Instruction(LOAD, 0, 0, ARCH_OFFSET),
             Instruction(JUMP_IF_EQUAL, 0, u8::try_from(bounds.len() + 2).ok()?, arch),
@@ -102,8 +104,29 @@ pub fn allowed_ranges(program: &[Instruction]) -> Option<Vec<Instruction>> {
     (!result.is_empty()).then_some(result)
 }
 
-/// Appends a binary search with one instruction per bound. `passed` bounds precede `bounds`. The search jumps to the
-/// instruction at `end` if an odd number of bounds are at most the system call number, and past it otherwise.
+/// Returns the numbers at which `program` switches between allowing and not allowing system calls
+/// of one table. The calls 3 to 5 and 9 yield `[3, 6, 9, 10]`.
+fn range_bounds(program: &[Instruction], arch: u32, first: u32) -> Vec<u32> {
+    let end = first + TABLE_SIZE;
+    let mut bounds = Vec::new();
+    let mut was_allowed = false;
+    for number in first..=end {
+        let is_allowed =
+            number < end && evaluate(program, &[number, arch]) == Some(libc::SECCOMP_RET_ALLOW);
+        if is_allowed != was_allowed {
+            bounds.push(number);
+        }
+        was_allowed = is_allowed;
+    }
+    bounds
+}
+
+/// Appends a binary search with one instruction per bound. `passed` is the number of bounds that
+/// precede `bounds`.
+///
+/// Bounds alternate between the start and the end of a range, so a system call is allowed if it
+/// has passed an odd number of them. The search then jumps to the instruction at `end`, and
+/// otherwise past it.
 fn push_search(
     program: &mut Vec<Instruction>,
     bounds: &[u32],
@@ -112,11 +135,22 @@ fn push_search(
 ) -> Option<()> {
     let (lower, rest) = bounds.split_at(bounds.len() / 2);
     let Some((&bound, upper)) = rest.split_first() else { return Some(()) };
-    let (next, upper_passed) = (program.len() + 1, passed + lower.len() + 1);
-    let exit = |passed: usize| end - next + usize::from(passed.is_multiple_of(2));
-    let if_true = u8::try_from(if upper.is_empty() { exit(upper_passed) } else { lower.len() });
-    let if_false = u8::try_from(if lower.is_empty() { exit(passed) } else { 0 });
-    program.push(Instruction(JUMP_IF_AT_LEAST, if_true.ok()?, if_false.ok()?, bound));
+    let upper_passed = passed + lower.len() + 1;
+
+    // The search of the lower half follows this instruction, and that of the upper half follows it.
+    // Jump offsets are relative to the next instruction.
+    let offset_to_end = end - (program.len() + 1);
+    let exit =
+        |passed: usize| if passed.is_multiple_of(2) { offset_to_end + 1 } else { offset_to_end };
+    let if_true = if upper.is_empty() { exit(upper_passed) } else { lower.len() };
+    let if_false = if lower.is_empty() { exit(passed) } else { 0 };
+    program.push(Instruction(
+        JUMP_IF_AT_LEAST,
+        u8::try_from(if_true).ok()?,
+        u8::try_from(if_false).ok()?,
+        bound,
+    ));
+
     push_search(program, lower, passed, end)?;
     push_search(program, upper, upper_passed, end)
 }

@@ -1,10 +1,30 @@
 //! Compiles user-supplied seccomp profiles in Docker's format. Unsupported features are rejected. System calls unknown
 //! to the installed libseccomp are skipped because profiles target multiple kernel versions.
 
+use libseccomp::error::SeccompError;
 use libseccomp::{
     ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall,
 };
 use serde::Deserialize;
+
+/// The reason why a profile cannot be compiled.
+#[derive(Debug, thiserror::Error)]
+pub enum ProfileError {
+    #[error("invalid profile: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("action {0:?} is not supported")]
+    UnsupportedAction(String),
+    #[error("comparison {0:?} is not supported")]
+    UnsupportedComparison(String),
+    #[error("invalid argument index {0}: expected 0 to 5")]
+    ArgumentIndex(u32),
+    #[error("unknown architecture {0:?}")]
+    UnknownArchitecture(String),
+    #[error("invalid rule for {syscall}: {source}")]
+    Rule { syscall: String, source: SeccompError },
+    #[error(transparent)]
+    Library(#[from] SeccompError),
+}
 
 /// Seccomp profile: per-syscall rules and a default action.
 #[derive(Deserialize)]
@@ -73,74 +93,80 @@ pub struct Host<'a> {
 }
 
 /// Compiles a JSON profile.
-pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, String> {
-    let profile: Profile =
-        serde_json::from_str(text).map_err(|e| format!("invalid profile: {e}"))?;
+pub fn build(text: &str, host: &Host<'_>) -> Result<ScmpFilterContext, ProfileError> {
+    let profile: Profile = serde_json::from_str(text)?;
     let default = parse_action(&profile.default_action, profile.default_errno_ret)?;
-    let to_message = |error: libseccomp::error::SeccompError| error.to_string();
-    let mut context = ScmpFilterContext::new(default).map_err(to_message)?;
+
+    let mut context = ScmpFilterContext::new(default)?;
     for arch in architectures(&profile)? {
-        context.add_arch(arch).map_err(to_message)?;
+        context.add_arch(arch)?;
     }
+
     for rule in profile.syscalls.iter().flatten().filter(|rule| rule.applies(host)) {
         let action = parse_action(&rule.action, rule.errno_ret.or(profile.default_errno_ret))?;
         let args =
             rule.args.iter().flatten().map(parse_comparison).collect::<Result<Vec<_>, _>>()?;
+
         // Skip rules that use the default action, which libseccomp rejects.
         if action == default {
             continue;
         }
-        let names = rule.names.iter().flatten().chain(Some(&rule.name).filter(|n| !n.is_empty()));
-        for name in names {
+
+        for name in rule.syscall_names() {
             let Ok(call) = ScmpSyscall::from_name(name) else { continue };
-            let result = context.add_rule_conditional(action, call, &args);
-            result.map_err(|error| format!("invalid rule for {name}: {error}"))?;
+            context
+                .add_rule_conditional(action, call, &args)
+                .map_err(|source| ProfileError::Rule { syscall: name.clone(), source })?;
         }
     }
     Ok(context)
 }
 
-fn parse_action(name: &str, errno: Option<u32>) -> Result<ScmpAction, String> {
-    let number = errno.map_or(libc::EPERM, |number| i32::try_from(number).unwrap_or(libc::EPERM));
+fn parse_action(name: &str, errno: Option<u32>) -> Result<ScmpAction, ProfileError> {
+    let number = errno.and_then(|number| i32::try_from(number).ok()).unwrap_or(libc::EPERM);
     match ScmpAction::from_str(name, Some(number)) {
-        Ok(ScmpAction::Notify) | Err(_) => Err(format!("action {name:?} is not supported")),
+        Ok(ScmpAction::Notify) | Err(_) => Err(ProfileError::UnsupportedAction(name.to_owned())),
         Ok(action) => Ok(action),
     }
 }
 
-fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, String> {
-    let op = argument.op.parse();
-    let (op, datum) = match op {
+fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, ProfileError> {
+    let (op, datum) = match argument.op.parse() {
         Ok(ScmpCompareOp::MaskedEqual(_)) => {
             (ScmpCompareOp::MaskedEqual(argument.value), argument.value_two)
         }
         Ok(op) => (op, argument.value),
-        Err(_) => return Err(format!("comparison {:?} is not supported", argument.op)),
+        Err(_) => return Err(ProfileError::UnsupportedComparison(argument.op.clone())),
     };
+
     match argument.index {
         0..6 => Ok(ScmpArgCompare::new(argument.index, op, datum)),
-        other => Err(format!("invalid argument index {other}: expected 0 to 5")),
+        other => Err(ProfileError::ArgumentIndex(other)),
     }
 }
 
 /// Returns the additional architectures from the profile's `architectures` list and the host's `archMap` entry.
-fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, String> {
-    let parse = |name: &String| {
-        name.parse::<ScmpArch>().map_err(|_| format!("unknown architecture {name:?}"))
-    };
-    let listed = profile.architectures.iter().flatten().map(parse);
-    let mut all = listed.collect::<Result<Vec<_>, _>>()?;
+fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, ProfileError> {
+    let mut all: Vec<ScmpArch> = Vec::new();
+    for name in profile.architectures.iter().flatten() {
+        all.push(name.parse().map_err(|_| ProfileError::UnknownArchitecture(name.clone()))?);
+    }
+
     for entry in profile.arch_map.iter().flatten() {
-        if parse(&entry.architecture).is_ok_and(|arch| arch == ScmpArch::native()) {
-            all.extend(
-                entry.sub_architectures.iter().flatten().filter_map(|name| parse(name).ok()),
-            );
+        if entry.architecture.parse::<ScmpArch>().is_ok_and(|arch| arch == ScmpArch::native()) {
+            let names = entry.sub_architectures.iter().flatten();
+            all.extend(names.filter_map(|name| name.parse::<ScmpArch>().ok()));
         }
     }
     Ok(all)
 }
 
 impl Rule {
+    fn syscall_names(&self) -> impl Iterator<Item = &String> {
+        let single = Some(&self.name).filter(|name| !name.is_empty());
+        self.names.iter().flatten().chain(single)
+    }
+
     fn applies(&self, host: &Host<'_>) -> bool {
         let included = self.includes.as_ref().is_none_or(|condition| condition.matches_all(host));
         included && !self.excludes.as_ref().is_some_and(|condition| condition.matches_any(host))
@@ -150,23 +176,23 @@ impl Rule {
 impl Condition {
     /// Returns whether all criteria match.
     fn matches_all(&self, host: &Host<'_>) -> bool {
+        let arches = self.arches.as_deref().unwrap_or_default();
         self.caps.iter().flatten().all(|name| host.capabilities.contains(name))
-            && self
-                .arches
-                .as_ref()
-                .is_none_or(|names| names.is_empty() || includes_host_arch(names))
-            && self.min_kernel.as_ref().is_none_or(|minimum| {
-                parse_kernel_version(host.kernel) >= parse_kernel_version(minimum)
-            })
+            && (arches.is_empty() || includes_host_arch(arches))
+            && self.min_kernel.as_ref().is_none_or(|minimum| host.has_kernel(minimum))
     }
 
     /// Returns whether any criterion matches.
     fn matches_any(&self, host: &Host<'_>) -> bool {
         self.caps.iter().flatten().any(|name| host.capabilities.contains(name))
             || self.arches.as_ref().is_some_and(|names| includes_host_arch(names))
-            || self.min_kernel.as_ref().is_some_and(|minimum| {
-                parse_kernel_version(host.kernel) >= parse_kernel_version(minimum)
-            })
+            || self.min_kernel.as_ref().is_some_and(|minimum| host.has_kernel(minimum))
+    }
+}
+
+impl Host<'_> {
+    fn has_kernel(&self, minimum: &str) -> bool {
+        parse_kernel_version(self.kernel) >= parse_kernel_version(minimum)
     }
 }
 
@@ -193,7 +219,7 @@ fn parse_kernel_version(text: &str) -> (u32, u32) {
 mod tests {
     use super::*;
 
-    fn build_with(profile: &str, capabilities: &[&str]) -> Result<ScmpFilterContext, String> {
+    fn build_with(profile: &str, capabilities: &[&str]) -> Result<ScmpFilterContext, ProfileError> {
         let capabilities: Vec<String> = capabilities.iter().map(|c| (*c).to_owned()).collect();
         build(profile, &Host { capabilities: &capabilities, kernel: "6.1.0-18-amd64" })
     }
@@ -230,7 +256,7 @@ mod tests {
 
     #[test]
     fn rejects_unsupported_profiles() {
-        let error_for = |profile: &str| build_with(profile, &[]).map(drop).unwrap_err();
+        let error_for = |profile: &str| build_with(profile, &[]).map(drop).unwrap_err().to_string();
         assert!(error_for("{}").contains("defaultAction"));
         let notify = r#"{"defaultAction": "SCMP_ACT_NOTIFY"}"#;
         assert_eq!(error_for(notify), "action \"SCMP_ACT_NOTIFY\" is not supported");

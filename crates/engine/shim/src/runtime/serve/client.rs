@@ -54,15 +54,13 @@ pub struct Client {
 impl Client {
     pub fn new(stream: UnixStream) -> Option<Self> {
         stream.set_nonblocking(true).ok()?;
-        let (request_buffer, write_buffer) = (Vec::new(), Vec::new());
-        let state = ClientState::Requesting;
         Some(Self {
             stream,
-            state,
+            state: ClientState::Requesting,
             disconnected: false,
             detach_requested: false,
-            request_buffer,
-            write_buffer,
+            request_buffer: Vec::new(),
+            write_buffer: Vec::new(),
         })
     }
 
@@ -108,12 +106,14 @@ impl Client {
                 return Err(failure("request exceeds 256 KiB"));
             }
         }
+
         if self.state != ClientState::Requesting {
             return Ok(None);
         }
         let Some(end) = self.request_buffer.iter().position(|byte| *byte == b'\n') else {
             return Ok(None);
         };
+
         let line = std::mem::take(&mut self.request_buffer);
         self.state = ClientState::Done;
         serde_json::from_slice(&line[..end])
@@ -199,6 +199,7 @@ impl Client {
         ) {
             return;
         }
+
         self.send_exit(status);
         // Block briefly so that a slow client still receives the container's final output.
         if !self.write_buffer.is_empty()

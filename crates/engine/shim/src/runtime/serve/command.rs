@@ -54,10 +54,14 @@ impl RunningExec {
     /// Consumes the status pipe and returns whether the command started. Subsequent calls return `None`.
     fn take_start_result(&mut self) -> Option<Result<(), Failure>> {
         let mut text = String::new();
+        let pipe = File::from(self.status_pipe.take()?);
         // The read fails if the pipe is still open, but retains the data read so far.
-        let _ =
-            File::from(self.status_pipe.take()?).take(MAX_FAILURE_BYTES).read_to_string(&mut text);
-        Some(serde_json::from_str(&text).map_or(Ok(()), Err))
+        let _ = pipe.take(MAX_FAILURE_BYTES).read_to_string(&mut text);
+
+        match serde_json::from_str(&text) {
+            Ok(failure) => Some(Err(failure)),
+            Err(_) => Some(Ok(())),
+        }
     }
 
     /// Reads from the output at index `output`. Returns `None` at EOF.
@@ -76,8 +80,10 @@ impl RunningExec {
             OutputReader::Client => Signal::SIGHUP,
             OutputReader::Discard => return,
         };
+
         // Closing the outputs causes writes to fail and hangs up a terminal.
         self.streams.outputs = [None, None];
+
         // Signal the command's process group, which includes its descendants.
         for target in [Pid::from_raw(-self.pid.as_raw()), self.pid] {
             let _ = kill(target, signal);
@@ -100,6 +106,7 @@ impl Server {
             client.send_error(&failure("the container is not running"));
             return;
         }
+
         let target = ExecTarget {
             dir: &self.container.dir,
             init_pid: self.container.init_pid,
@@ -110,6 +117,7 @@ impl Server {
             Some(StreamOptions { detached: true, .. }) => OutputReader::Discard,
             Some(_) => OutputReader::Client,
         };
+
         match spawn(&target, kind, streams) {
             Ok(running) => {
                 client.state = ClientState::Exec(running.pid);
@@ -125,6 +133,7 @@ impl Server {
         if self.container.started_at.is_none() {
             return Err(failure("the container is not running"));
         }
+
         let spawned = spawn(&self.exec_target(), ExecKind::Command(command), None)?;
         let pid = spawned.pid;
         let running = RunningExec::new(spawned, OutputReader::Discard, false);
@@ -150,11 +159,13 @@ impl Server {
     pub(super) fn report_exec_status(&mut self, index: usize) {
         let command = &mut self.execs[index];
         let Some(result) = command.take_start_result() else { return };
-        if let (Err(failure), Some(run)) =
-            (&result, hook::find_by_pid(&mut self.hooks, command.pid))
+
+        if let Err(failure) = &result
+            && let Some(run) = hook::find_by_pid(&mut self.hooks, command.pid)
         {
             run.fail(HookFailure::NotRun(failure.message.clone()));
         }
+
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(command.pid))
         {
             // The client of a detached command needs only the terminal, to resize it.
@@ -165,6 +176,7 @@ impl Server {
                 Ok(()) => client.send_ok(&command.pid.as_raw().to_le_bytes(), &fds),
             }
         }
+
         // Close the shim's copy of stdin so that the command can receive EOF.
         command.streams.input = None;
     }
@@ -172,6 +184,7 @@ impl Server {
     pub(super) fn read_exec_output(&mut self, index: usize, output: usize) {
         let command = &mut self.execs[index];
         let Some(count @ 1..) = command.read(output, &mut self.buffer) else { return };
+
         if let Some(run) = hook::find_by_pid(&mut self.hooks, command.pid) {
             run.add_output(&self.buffer[..count]);
         }
@@ -193,17 +206,20 @@ impl Server {
 
     pub(super) fn handle_exec_exit(&mut self, index: usize, status: &ExitStatus) {
         self.report_exec_status(index);
+
         // Clients that read directly drain the pipe themselves.
         if self.execs[index].reader != OutputReader::Client {
             for _ in 0..max_drain_reads(&self.execs[index].streams.outputs[0]) {
                 self.read_exec_output(index, 0);
             }
         }
+
         let pid = self.execs[index].pid;
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Exec(pid)) {
             client.send_exit(status);
         }
         self.finish_hook(pid, status.code);
+
         self.execs.remove(index);
         if self.execs.is_empty() {
             self.release_code_pages_later();

@@ -68,6 +68,7 @@ impl Server {
                 self.hooks.len() - 1
             }
         };
+
         self.clients[client_index].state = ClientState::Hook(index);
         if self.hooks[index].pid.is_none() {
             self.report_hook(index);
@@ -75,22 +76,30 @@ impl Server {
     }
 
     fn start_hook(&mut self, name: String, hook: &LifecycleHook) -> HookRun {
-        let spawned = self.spawn_unattended(&hook.command);
-        HookRun {
+        let mut run = HookRun {
             name,
-            pid: spawned.as_ref().ok().copied(),
+            pid: None,
             timeout: hook.timeout,
-            deadline: Instant::now().checked_add(hook.timeout).filter(|_| spawned.is_ok()),
+            deadline: None,
             output: Vec::new(),
-            failure: spawned.err().map(|failure| HookFailure::NotRun(failure.message)),
+            failure: None,
+        };
+        match self.spawn_unattended(&hook.command) {
+            Ok(pid) => {
+                run.pid = Some(pid);
+                run.deadline = Instant::now().checked_add(hook.timeout);
+            }
+            Err(failure) => run.fail(HookFailure::NotRun(failure.message)),
         }
+        run
     }
 
     /// Completes the hook that the process `pid` ran, if any.
     pub(super) fn finish_hook(&mut self, pid: Pid, code: i32) {
         let Some(index) = self.hooks.iter().position(|hook| hook.pid == Some(pid)) else { return };
         let hook = &mut self.hooks[index];
-        (hook.pid, hook.deadline) = (None, None);
+        hook.pid = None;
+        hook.deadline = None;
         if code != 0 {
             hook.fail(HookFailure::Exited(code));
         }
@@ -100,9 +109,11 @@ impl Server {
     /// Records the outcome of a finished hook and sends it to the waiting clients.
     fn report_hook(&mut self, index: usize) {
         let hook = &self.hooks[index];
-        let (path, json) = (Path::new(&hook.name), hook.outcome_json());
+        let json = hook.outcome_json();
+        let path = Path::new(&hook.name);
         // The file is needed only after the shim has exited.
         let _ = swarm_disk::with_reserved_space(path, || std::fs::write(path, &json));
+
         for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Hook(index)) {
             client.send_last_output(&json);
         }
@@ -113,6 +124,7 @@ impl Server {
         for hook in &mut self.hooks {
             let expired = hook.deadline.take_if(|deadline| *deadline <= Instant::now());
             let (Some(_), Some(pid)) = (expired, hook.pid) else { continue };
+
             hook.fail(HookFailure::TimedOut(hook.timeout));
             for target in [Pid::from_raw(-pid.as_raw()), pid] {
                 let _ = kill(target, Signal::SIGKILL);

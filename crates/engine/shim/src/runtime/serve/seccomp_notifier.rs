@@ -103,39 +103,47 @@ impl SeccompNotifier {
 
     /// Handles an event on the descriptor at `index` in [`Self::sources`].
     pub fn handle_event(&mut self, index: usize, events: PollFlags, container: &Container) {
-        match index.checked_sub(1).and_then(|index| self.listeners.get_mut(index)) {
-            None => self.accept_listeners(),
-            // The listener is polled again after the pending call completes.
-            Some(_) if self.pending_call.is_some() => {}
-            Some(listener) if events.contains(PollFlags::POLLIN) => match receive(&listener.fd) {
-                Ok(Some(call)) => {
-                    let charged =
-                        (!self.rate_limiter.try_acquire(Instant::now())).then_some(container);
-                    self.pending_call = handle_call(&listener.fd, &call, charged);
+        // Index 0 is the registration socket.
+        let Some(listener) = index.checked_sub(1).and_then(|index| self.listeners.get_mut(index))
+        else {
+            return self.accept_listeners();
+        };
+
+        // The listener is polled again after the pending call completes.
+        if self.pending_call.is_some() {
+            return;
+        }
+        if !events.contains(PollFlags::POLLIN) {
+            listener.closed = true;
+            return;
+        }
+
+        match receive(&listener.fd) {
+            Ok(Some(call)) => {
+                let is_within_limit = self.rate_limiter.try_acquire(Instant::now());
+                let charged = if is_within_limit { None } else { Some(container) };
+                match spawn_handler(&listener.fd, &call, charged) {
+                    Ok(pending_call) => self.pending_call = Some(pending_call),
+                    Err(error) => fail_call(&listener.fd, call.id, error),
                 }
-                Ok(None) => {}
-                Err(_) => listener.closed = true,
-            },
-            Some(listener) => listener.closed = true,
+            }
+            Ok(None) => {}
+            Err(_) => listener.closed = true,
         }
     }
 
     /// Handles the exit of a child. If the child failed, returns the error to the intercepted caller.
     pub fn handle_child_exit(&mut self, process: Pid, status: &ExitStatus) {
-        let Some(pending_call) =
-            self.pending_call.take_if(|pending_call| pending_call.handler_pid == process)
-        else {
+        let Some(call) = self.pending_call.take_if(|call| call.handler_pid == process) else {
             return;
         };
-        match status {
-            ExitStatus { signal: Some(_), .. } => {
-                fail_call(&pending_call.listener, pending_call.call_id, Errno::ENOMEM);
-            }
-            ExitStatus { code: 0, .. } => {}
-            ExitStatus { code, .. } => {
-                fail_call(&pending_call.listener, pending_call.call_id, Errno::from_raw(*code));
-            }
-        }
+
+        let error = match status {
+            ExitStatus { signal: Some(_), .. } => Errno::ENOMEM,
+            ExitStatus { code: 0, .. } => return,
+            ExitStatus { code, .. } => Errno::from_raw(*code),
+        };
+        fail_call(&call.listener, call.call_id, error);
     }
 
     /// Removes closed listeners. Must not be called between [`Self::sources`] and [`Self::handle_event`], which rely on
@@ -174,6 +182,7 @@ fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
     if !polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLIN)) {
         return Ok(None);
     }
+
     // SAFETY: the struct contains only integers, so all-zero is valid. The kernel requires it to be zeroed.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
     // SAFETY: this ioctl writes a `seccomp_notif`.
@@ -188,15 +197,6 @@ fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
 }
 
 /// Handles the call in a child process, which joins the cgroup of `charged` if it is set.
-fn handle_call(
-    listener: &OwnedFd,
-    call: &libc::seccomp_notif,
-    charged: Option<&Container>,
-) -> Option<PendingCall> {
-    let result = spawn_handler(listener, call, charged);
-    result.inspect_err(|error| fail_call(listener, call.id, *error)).ok()
-}
-
 fn spawn_handler(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
@@ -205,25 +205,31 @@ fn spawn_handler(
     let copy = listener.try_clone().map_err(|e| errno(&e))?;
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     match unsafe { nix::unistd::fork() }? {
-        ForkResult::Child => {
-            let join = |container: &Container| {
-                cgroup::join(&container.cgroup, container.init_pid.as_raw())
-            };
-            let result = charged
-                .map_or(Ok(()), join)
-                .map_err(|e| errno(&e))
-                // Read in the child because the memory may be backed by a file on an unresponsive server.
-                .and_then(|()| read_request(listener, call))
-                .and_then(|request| {
-                    inject_socket(listener, call, &request, &open_socket(call, &request)?)
-                });
+        ForkResult::Child => match handle_call(listener, call, charged) {
+            Ok(()) => exit(0),
             // Return the errno as the exit code; all values fit.
-            exit(result.map_or_else(|error| (error as i32).max(1), |()| 0))
-        }
+            Err(error) => exit((error as i32).max(1)),
+        },
         ForkResult::Parent { child } => {
             Ok(PendingCall { handler_pid: child, listener: copy, call_id: call.id })
         }
     }
+}
+
+/// Creates the requested socket and completes the call. Runs in the child process.
+fn handle_call(
+    listener: &OwnedFd,
+    call: &libc::seccomp_notif,
+    charged: Option<&Container>,
+) -> nix::Result<()> {
+    if let Some(container) = charged {
+        cgroup::join(&container.cgroup, container.init_pid.as_raw()).map_err(|e| errno(&e))?;
+    }
+
+    // Read in the child because the memory may be backed by a file on an unresponsive server.
+    let request = read_request(listener, call)?;
+    let socket = open_socket(call, &request)?;
+    inject_socket(listener, call, &request, &socket)
 }
 
 fn errno(error: &io::Error) -> Errno {
@@ -232,29 +238,23 @@ fn errno(error: &io::Error) -> Errno {
 
 /// Reads the arguments from the caller's memory. Fails if the address family is not allowed.
 fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<SocketArgs> {
-    let mut bytes = [0; 12];
-    let memory = File::open(format!("/proc/{}/mem", call.pid));
-    memory
-        .and_then(|memory| memory.read_exact_at(&mut bytes, call.data.args[1] & 0xffff_ffff))
-        .map_err(|_| Errno::EFAULT)?;
+    let address = call.data.args[1] & 0xffff_ffff;
+    let mut words = [[0; 4]; 3];
+    let memory = File::open(format!("/proc/{}/mem", call.pid)).map_err(|_| Errno::EFAULT)?;
+    memory.read_exact_at(words.as_flattened_mut(), address).map_err(|_| Errno::EFAULT)?;
+
     // Check that the PID was not reused before its memory was opened.
     // SAFETY: this ioctl reads a single `u64`.
     let valid = unsafe {
         libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ID_VALID, &raw const call.id)
     };
     Errno::result(valid)?;
-    let int_at = |offset: usize| {
-        libc::c_int::from_ne_bytes([
-            bytes[offset],
-            bytes[offset + 1],
-            bytes[offset + 2],
-            bytes[offset + 3],
-        ])
-    };
-    let request = SocketArgs { family: int_at(0), kind: int_at(4), protocol: int_at(8) };
-    let allowed =
-        u32::try_from(request.family).is_ok_and(|family| is_family_allowed(family.into()));
-    if allowed { Ok(request) } else { Err(Errno::EPERM) }
+
+    let [family, kind, protocol] = words.map(libc::c_int::from_ne_bytes);
+    if !u32::try_from(family).is_ok_and(|family| is_family_allowed(family.into())) {
+        return Err(Errno::EPERM);
+    }
+    Ok(SocketArgs { family, kind, protocol })
 }
 
 /// Creates the socket in the caller's namespaces and with its capabilities. Irreversibly modifies this process.
@@ -263,17 +263,21 @@ fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<
     let status = status.map_err(|_| Errno::ESRCH)?;
     let caps = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let caps = caps.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
+
     // Open the namespaces by path because the ID may be a thread ID, which pidfd_open(2) rejects.
-    let namespace = |kind: &str| File::open(format!("/proc/{}/ns/{kind}", call.pid));
-    let network = namespace("net").map_err(|_| Errno::ESRCH)?;
-    let userns = namespace("user").map_err(|_| Errno::ESRCH)?;
-    let inode = |meta: io::Result<fs::Metadata>| meta.map(|meta| meta.ino()).map_err(|e| errno(&e));
+    let network = File::open(format!("/proc/{}/ns/net", call.pid)).map_err(|_| Errno::ESRCH)?;
+    let userns = File::open(format!("/proc/{}/ns/user", call.pid)).map_err(|_| Errno::ESRCH)?;
+
     nix::sched::setns(network, CloneFlags::CLONE_NEWNET)?;
+
     // Joining the current user namespace is an error.
-    if inode(userns.metadata())? != inode(fs::metadata("/proc/self/ns/user"))? {
+    let callers = userns.metadata().map_err(|e| errno(&e))?;
+    let current = fs::metadata("/proc/self/ns/user").map_err(|e| errno(&e))?;
+    if callers.ino() != current.ino() {
         nix::sched::setns(userns, CloneFlags::CLONE_NEWUSER)?;
     }
-    capabilities::set(caps).map_err(|()| Errno::EPERM)?;
+
+    capabilities::set(caps).map_err(|_| Errno::EPERM)?;
     // SAFETY: the call takes only integers, and the result is checked before use.
     let socket = unsafe { libc::socket(request.family, request.kind, request.protocol) };
     // SAFETY: the descriptor is newly created and has no other owner.

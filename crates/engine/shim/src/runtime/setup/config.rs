@@ -8,6 +8,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::{namespaces, oci_hook};
+use crate::error::{Context, OperationError};
 use crate::plan::Plan;
 use crate::runtime::user::User;
 use crate::spec::Sharing;
@@ -22,32 +23,42 @@ pub struct OciConfig<'a> {
 
 impl<'a> OciConfig<'a> {
     /// Writes the configuration to the directory `bundle` if the container has hooks.
-    pub fn new(plan: &'a Plan, user: &User, bundle: &'a Path, root: &Path) -> Result<Self, String> {
+    pub fn new(
+        plan: &'a Plan,
+        user: &User,
+        bundle: &'a Path,
+        root: &Path,
+    ) -> Result<Self, OperationError> {
         if !plan.hooks.is_empty() {
             fs::write(bundle.join("config.json"), render(plan, user, root).to_string())
-                .map_err(|e| format!("failed to write OCI configuration: {e}"))?;
+                .context("failed to write OCI configuration")?;
         }
         Ok(Self { plan, bundle })
     }
 
     /// Runs the `prestart` and `createRuntime` hooks. Called in the host's namespaces.
-    pub fn run_runtime_hooks(&self, container_pid: Pid) -> Result<(), String> {
+    pub fn run_runtime_hooks(&self, container_pid: Pid) -> Result<(), OperationError> {
         self.run_stage("prestart", container_pid, &[])?;
         self.run_stage("createRuntime", container_pid, &[])
     }
 
     /// Runs the `createContainer` hooks. Called in the container's namespaces, before `pivot_root`.
-    pub fn run_create_hooks(&self) -> Result<(), String> {
+    pub fn run_create_hooks(&self) -> Result<(), OperationError> {
         self.run_stage("createContainer", Pid::this(), &[])
     }
 
     /// Runs the `startContainer` hooks. Called in the container, with its environment as the default.
-    pub fn run_start_hooks(&self, env: &[String]) -> Result<(), String> {
+    pub fn run_start_hooks(&self, env: &[String]) -> Result<(), OperationError> {
         self.run_stage("startContainer", Pid::this(), env)
     }
 
     /// Runs the hooks of `stage` in order until one fails.
-    fn run_stage(&self, stage: &str, container_pid: Pid, env: &[String]) -> Result<(), String> {
+    fn run_stage(
+        &self,
+        stage: &str,
+        container_pid: Pid,
+        env: &[String],
+    ) -> Result<(), OperationError> {
         for (_, hook) in self.plan.hooks.iter().filter(|(name, _)| name == stage) {
             let state = json!({
                 "ociVersion": OCI_VERSION,
@@ -57,7 +68,7 @@ impl<'a> OciConfig<'a> {
                 "bundle": self.bundle,
             });
             oci_hook::run(hook, &state.to_string(), env)
-                .map_err(|e| format!("failed to run {stage} hook: {e}"))?;
+                .with_context(|| format!("failed to run {stage} hook"))?;
         }
         Ok(())
     }
@@ -80,12 +91,14 @@ fn render(plan: &Plan, user: &User, root: &Path) -> Value {
             "sysctl": plan.sysctls,
         },
     });
+
     if plan.uts != Sharing::Host {
         config["hostname"] = json!(plan.hostname);
     }
     if let Some(domain) = &plan.domainname {
         config["domainname"] = json!(domain);
     }
+
     for (stage, hook) in &plan.hooks {
         let hooks = config["hooks"][stage].as_array().cloned().unwrap_or_default();
         config["hooks"][stage] = hooks.into_iter().chain([json!(hook)]).collect();
@@ -94,11 +107,16 @@ fn render(plan: &Plan, user: &User, root: &Path) -> Value {
 }
 
 fn namespace_list(plan: &Plan) -> Vec<Value> {
-    let entry = |(kind, sharing): (&str, Sharing)| match sharing {
-        Sharing::Private => Some(json!({ "type": kind })),
-        Sharing::Other(path) => Some(json!({ "type": kind, "path": path })),
-        Sharing::Host => None,
-    };
-    let remaining = namespaces::list(plan).map(|(kind, _, sharing)| (kind, sharing));
-    [("pid", plan.pid.clone())].into_iter().chain(remaining).filter_map(entry).collect()
+    let mut all = vec![("pid", plan.pid.clone())];
+    all.extend(namespaces::list(plan).map(|(kind, _, sharing)| (kind, sharing)));
+
+    let mut entries = Vec::new();
+    for (kind, sharing) in all {
+        match sharing {
+            Sharing::Private => entries.push(json!({ "type": kind })),
+            Sharing::Other(path) => entries.push(json!({ "type": kind, "path": path })),
+            Sharing::Host => {}
+        }
+    }
+    entries
 }

@@ -31,6 +31,7 @@ use pathrs::Root;
 use pathrs::flags::OpenFlags;
 
 use crate::cgroup;
+use crate::error::{Context, OperationError};
 use crate::plan::VOLUME_DATA_DIR;
 
 /// Staging directory for a copy in progress, next to the volume's data directory.
@@ -39,16 +40,23 @@ const PARTIAL_DIR: &str = "_copy_up.partial";
 const COMPLETE_DIR: &str = "_copy_up";
 
 /// Error returned when populating a volume fails.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{source}")]
 pub struct CopyError {
-    pub reason: String,
+    pub source: io::Error,
     /// Path of the failed file, relative to the volume.
     pub file: PathBuf,
 }
 
-impl From<String> for CopyError {
-    fn from(reason: String) -> Self {
-        Self { reason, file: PathBuf::new() }
+impl CopyError {
+    fn at(file: &Path, error: OperationError) -> Self {
+        Self { source: io::Error::other(error), file: file.to_owned() }
+    }
+}
+
+impl From<OperationError> for CopyError {
+    fn from(error: OperationError) -> Self {
+        Self::at(Path::new(""), error)
     }
 }
 
@@ -57,29 +65,35 @@ pub fn populate(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyErr
     let flags = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
     let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
     let source = source.ok().map(OwnedFd::from);
-    let Some(parent) = volume.parent().filter(|_| volume.ends_with(VOLUME_DATA_DIR)) else {
-        return populate_directly(volume, source);
+
+    let parent = match volume.parent() {
+        Some(parent) if volume.ends_with(VOLUME_DATA_DIR) => parent,
+        _ => return populate_directly(volume, source),
     };
+
     let lock = lock_dir(parent)?;
     match open_dir(lock.as_fd(), Path::new(VOLUME_DATA_DIR)) {
         Ok(content) => populate_staged(parent, lock.as_fd(), &content, source),
         // Entries cannot be renamed across mounts if the data directory is a mount point.
         Err(Errno::EXDEV) => populate_directly(volume, source),
-        Err(error) => Err(format!("failed to open {}: {error}", volume.display()).into()),
+        Err(error) => Err(OperationError::new(failed_to("open", volume), error).into()),
     }
 }
 
+fn failed_to(verb: &str, path: &Path) -> String {
+    format!("failed to {verb} {}", path.display())
+}
+
 /// Locks a directory, waiting for other shims that are populating the same volume.
-fn lock_dir(path: &Path) -> Result<Flock<File>, String> {
-    let open = File::open(path).map_err(|e| format!("failed to open {}: {e}", path.display()))?;
-    Flock::lock(open, FlockArg::LockExclusive)
-        .map_err(|(_, e)| format!("failed to lock {}: {e}", path.display()))
+fn lock_dir(path: &Path) -> Result<Flock<File>, OperationError> {
+    let dir = File::open(path).with_context(|| failed_to("open", path))?;
+    Flock::lock(dir, FlockArg::LockExclusive)
+        .map_err(|(_, error)| OperationError::new(failed_to("lock", path), error))
 }
 
 fn populate_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyError> {
     let lock = lock_dir(volume)?;
-    let content =
-        lock.try_clone().map_err(|e| format!("failed to open {}: {e}", volume.display()))?;
+    let content = lock.try_clone().with_context(|| failed_to("open", volume))?;
     let content = OwnedFd::from(content);
     match source {
         Some(from) if list_dir(&content)?.is_empty() => TreeCopy::new(from, content).copy(),
@@ -93,7 +107,8 @@ fn populate_staged(
     data_dir: &OwnedFd,
     source: Option<OwnedFd>,
 ) -> Result<(), CopyError> {
-    let (partial, complete) = (parent.join(PARTIAL_DIR), parent.join(COMPLETE_DIR));
+    // If a completed copy exists, an earlier container was interrupted while moving it in.
+    let complete = parent.join(COMPLETE_DIR);
     if !complete.exists() {
         let Some(from) = source else { return Ok(()) };
         if !list_dir(data_dir)?.is_empty() {
@@ -102,26 +117,29 @@ fn populate_staged(
         if list_dir(&from)?.is_empty() {
             return copy_dir_metadata(data_dir, &stat_dir(&from)?, Path::new(""));
         }
+
+        let partial = parent.join(PARTIAL_DIR);
         remove_staging_dir(&partial)?;
-        fs::create_dir(&partial)
-            .map_err(|e| format!("failed to create {}: {e}", partial.display()))?;
+        fs::create_dir(&partial).with_context(|| failed_to("create", &partial))?;
         let to = open_dir(parent_fd, Path::new(PARTIAL_DIR))
-            .map_err(|e| format!("failed to open {}: {e}", partial.display()))?;
+            .with_context(|| failed_to("open", &partial))?;
+
         if let Err(err) = TreeCopy::new(from, to).copy() {
             // Free the space used by the incomplete copy, which may have filled the disk.
             let _ = remove_staging_dir(&partial);
             return Err(err);
         }
-        fs::rename(&partial, &complete)
-            .map_err(|e| format!("failed to rename {}: {e}", partial.display()))?;
+        fs::rename(&partial, &complete).with_context(|| failed_to("rename", &partial))?;
     }
+
     let copy = open_dir(parent_fd, Path::new(COMPLETE_DIR))
-        .map_err(|e| format!("failed to open {}: {e}", complete.display()))?;
+        .with_context(|| failed_to("open", &complete))?;
     let stat = stat_dir(&copy)?;
     for name in list_dir(&copy)? {
         move_into_volume(&copy, data_dir, &name)
-            .map_err(|e| format!("failed to move {}: {e}", name.display()))?;
+            .with_context(|| failed_to("move", Path::new(&name)))?;
     }
+
     copy_dir_metadata(data_dir, &stat, Path::new(""))?;
     Ok(remove_staging_dir(&complete)?)
 }
@@ -137,8 +155,8 @@ fn move_into_volume(staging_dir: &OwnedFd, data_dir: &OwnedFd, name: &OsStr) -> 
 }
 
 /// Removes a staging directory. Containers cannot write to it.
-fn remove_staging_dir(path: &Path) -> Result<(), String> {
-    swarm_disk::remove_tree(path).map_err(|e| format!("failed to remove {}: {e}", path.display()))
+fn remove_staging_dir(path: &Path) -> Result<(), OperationError> {
+    swarm_disk::remove_tree(path).with_context(|| failed_to("remove", path))
 }
 
 /// Recursive directory copy.
@@ -162,6 +180,7 @@ impl TreeCopy {
             dirs.extend(self.copy_dir(&path)?);
             next += 1;
         }
+
         // Set directory metadata last, because adding entries updates the timestamps.
         for path in dirs.iter().rev() {
             let (from, to) = self.open_pair(path)?;
@@ -173,18 +192,31 @@ impl TreeCopy {
     /// Copies a directory's entries and returns its subdirectories, which are created empty.
     fn copy_dir(&self, path: &Path) -> Result<Vec<PathBuf>, CopyError> {
         let (from, to) = self.open_pair(path)?;
+
         let mut dirs = Vec::new();
         for name in list_dir(&from)? {
             let path = path.join(&name);
             let is_dir = self
-                .try_hard_link(from.as_fd(), to.as_fd(), &path)
-                .and_then(|linked| Ok(!linked && copy_entry(from.as_fd(), to.as_fd(), &name)?))
-                .map_err(|e| CopyError { reason: e.to_string(), file: path.clone() })?;
+                .link_or_copy(from.as_fd(), to.as_fd(), &path)
+                .map_err(|source| CopyError { source, file: path.clone() })?;
             if is_dir {
                 dirs.push(path);
             }
         }
         Ok(dirs)
+    }
+
+    /// Copies one entry, or links it to an earlier copy. Returns whether it is a directory.
+    fn link_or_copy(
+        &self,
+        from: BorrowedFd<'_>,
+        to: BorrowedFd<'_>,
+        path: &Path,
+    ) -> io::Result<bool> {
+        if self.try_hard_link(from, to, path)? {
+            return Ok(false);
+        }
+        copy_entry(from, to, path.file_name().unwrap_or_default())
     }
 
     /// Creates a hard link if the file was already copied under another name, and returns whether it did. Copying each
@@ -200,22 +232,26 @@ impl TreeCopy {
         if meta.st_mode & SFlag::S_IFMT.bits() != SFlag::S_IFREG.bits() || meta.st_nlink < 2 {
             return Ok(false);
         }
+
         let mut names = self.hard_link_targets.borrow_mut();
         let Some(first) = names.get(&(meta.st_dev, meta.st_ino)) else {
             names.insert((meta.st_dev, meta.st_ino), path.to_owned());
             return Ok(false);
         };
+
         let parent = open_dir(self.to.as_fd(), first.parent().unwrap_or(Path::new("")))?;
         linkat(&parent, first.file_name().unwrap_or_default(), to, name, AtFlags::empty())?;
         Ok(true)
     }
 
+    /// Opens the directory at `path` in the source and in the destination.
     fn open_pair(&self, path: &Path) -> Result<(OwnedFd, OwnedFd), CopyError> {
-        let open = |root: &OwnedFd| open_dir(root.as_fd(), path);
-        open(&self.from).and_then(|from| Ok((from, open(&self.to)?))).map_err(|e| CopyError {
-            reason: format!("failed to open directory: {e}"),
-            file: path.to_owned(),
-        })
+        let open = |root: &OwnedFd| {
+            open_dir(root.as_fd(), path)
+                .context("failed to open directory")
+                .map_err(|error| CopyError::at(path, error))
+        };
+        Ok((open(&self.from)?, open(&self.to)?))
     }
 }
 
@@ -230,11 +266,11 @@ fn open_dir(root: BorrowedFd<'_>, path: &Path) -> nix::Result<OwnedFd> {
     openat2(root, path, OpenHow::new().flags(flags).resolve(resolve))
 }
 
-fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, String> {
+fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, OperationError> {
     let entries = fs::read_dir(format!("/proc/self/fd/{}/", dir.as_raw_fd()));
     entries
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect())
-        .map_err(|e| format!("failed to list directory: {e}"))
+        .context("failed to list directory")
 }
 
 /// Copies an entry that must not exist at the destination. Returns `true` for directories, which are created empty and
@@ -261,6 +297,7 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Res
         // Skip sockets, which are useless without their listener.
         _ => return Ok(false),
     }
+
     let (uid, gid) = owner(&meta);
     fchownat(to, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
     Ok(false)
@@ -274,23 +311,24 @@ fn copy_file(
 ) -> io::Result<()> {
     let common = OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let source = openat(from, name, OFlag::O_RDONLY | OFlag::O_NONBLOCK | common, Mode::empty())?;
+
     let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | common;
     let target = openat(to, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?;
     let mut target = File::from(target);
+
     io::copy(&mut File::from(source), &mut target)?;
     set_metadata(&target, meta)?;
     Ok(())
 }
 
-fn stat_dir(dir: &OwnedFd) -> Result<FileStat, String> {
-    fstat(dir).map_err(|e| format!("failed to stat directory: {e}"))
+fn stat_dir(dir: &OwnedFd) -> Result<FileStat, OperationError> {
+    fstat(dir).context("failed to stat directory")
 }
 
 fn copy_dir_metadata(dir: &OwnedFd, stat: &FileStat, path: &Path) -> Result<(), CopyError> {
-    set_metadata(dir, stat).map_err(|e| {
-        let reason = format!("failed to set directory metadata: {e}");
-        CopyError { reason, file: path.to_owned() }
-    })
+    set_metadata(dir, stat)
+        .context("failed to set directory metadata")
+        .map_err(|error| CopyError::at(path, error))
 }
 
 /// Copies the owner, mode and timestamps. The owner is set first because `chown` clears setuid bits.

@@ -14,6 +14,7 @@ use super::config::OciConfig;
 use super::launch::{Channel, close_descriptors_except};
 use super::mounts::{Filesystem, Sources, dev};
 use super::namespaces;
+use crate::error::Context;
 use crate::plan::{Plan, SeccompFilter, StandardStreams};
 use crate::runtime::process::init::Init;
 use crate::runtime::process::{self, Confinement};
@@ -55,25 +56,32 @@ impl FirstProcess<'_> {
     /// for them. Notifies it when the container is ready to start. Returns an exit code only if the parent or the shim has
     /// failed.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
-        let filesystem = self.or_exit(self.mount(stdio, sources).map_err(failure));
+        let filesystem = self.or_exit(self.mount(stdio, sources));
+
+        // The parent runs the runtime hooks between these two messages.
         if !self.plan.hooks.is_empty() && parent.notify().and_then(|()| parent.wait()).is_err() {
             return 1;
         }
+
         let has_terminal = self.plan.terminal.is_some();
         let env = process::environment(self.plan, self.secret_env, self.user, has_terminal);
         self.or_exit(self.enter(filesystem, parent));
+        // Resolve the command now, so that a missing one fails the creation instead of the start.
         self.or_exit(self.resolve_command(&env));
         if parent.notify().is_err() {
             return 1;
         }
+
         // Loading the seccomp filter takes a millisecond, so it overlaps with the start request. That is not possible if
         // start hooks have to run first, or if a custom profile may deny the wait.
         let can_confine_early =
             self.plan.hooks.is_empty() && !matches!(self.plan.seccomp, SeccompFilter::Custom(_));
         let confined = can_confine_early.then(|| self.confine(&env));
+
         if (&self.start_pipe).read_exact(&mut [0]).is_err() {
             return 1;
         }
+
         let command = self.or_exit(confined.unwrap_or_else(|| self.confine(&env)));
         exit_with_failure(self.status_pipe, &self.execute(command, parent))
     }
@@ -84,15 +92,17 @@ impl FirstProcess<'_> {
     }
 
     /// Enters the namespaces and creates the mounts.
-    fn mount(&self, stdio: ChildStdio, sources: Sources<'_>) -> Result<Filesystem<'_>, String> {
+    fn mount(&self, stdio: ChildStdio, sources: Sources<'_>) -> Result<Filesystem<'_>, Failure> {
         let [stdin, stdout, stderr] = stdio;
         nix::unistd::setsid()
             .and_then(|_| dup2_stdin(stdin))
             .and_then(|()| dup2_stdout(stdout))
             .and_then(|()| dup2_stderr(stderr))
-            .map_err(|e| format!("failed to set up standard streams: {e}"))?;
+            .context("failed to set up standard streams")?;
+
         namespaces::enter(self.plan)?;
         namespaces::set_hostname(self.plan)?;
+
         let filesystem = Filesystem::new(self.plan, self.root)?;
         filesystem.write_sysctls()?;
         filesystem.mount_all(sources)?;
@@ -102,23 +112,32 @@ impl FirstProcess<'_> {
     /// Enters the filesystem and applies the process settings. Afterwards the host's files are unreachable.
     fn enter(&self, filesystem: Filesystem<'_>, parent: &Channel) -> Result<(), Failure> {
         let caps = capabilities::to_mask(&profile::available_capabilities());
-        let workdir = filesystem.create_workdir().map_err(failure)?;
+        let workdir = filesystem.create_workdir()?;
         if self.plan.no_new_privileges {
-            nix::sys::prctl::set_no_new_privs()
-                .map_err(|e| failure(format!("failed to set no_new_privs: {e}")))?;
+            nix::sys::prctl::set_no_new_privs().context("failed to set no_new_privs")?;
         }
-        self.config.run_create_hooks().and_then(|()| filesystem.enter()).map_err(failure)?;
+
+        self.config.run_create_hooks()?;
+        filesystem.enter()?;
         if let Some(profile) = &self.plan.apparmor {
-            apparmor::apply_at_exec(profile).map_err(failure)?;
+            apparmor::apply_at_exec(profile)?;
         }
         close_descriptors_except(&self.descriptors(parent));
+
         process::change_directory(&workdir).map_err(|err| failure(err.message))?;
         self.open_streams()?;
-        self.plan.ulimits.iter().try_for_each(process::set_ulimit)?;
+        for limit in &self.plan.ulimits {
+            process::set_ulimit(limit)?;
+        }
+
         // With a user namespace, the user is changed only after entering the namespace.
-        if self.userns_entry.is_some() { User::root().apply() } else { self.user.apply() }?;
+        match self.userns_entry {
+            Some(_) => User::root().apply()?,
+            None => self.user.apply()?,
+        }
+
         // Changing the user clears the effective capabilities, which the confinement still needs.
-        capabilities::set(caps).map_err(|()| failure("failed to restore effective capabilities"))
+        capabilities::set(caps).map_err(|_| failure("failed to restore effective capabilities"))
     }
 
     /// Returns the descriptors, other than the standard streams, that are needed after entering the filesystem.
@@ -137,39 +156,42 @@ impl FirstProcess<'_> {
             terminal::allow_all_writers()?;
             // In a bind mount of the host's /dev, this mount could propagate to the host's console.
             if self.plan.mounts.iter().all(|mount| mount.target() != Path::new("/dev")) {
-                dev::bind_console()
-                    .map_err(|e| failure(format!("failed to mount /dev/console: {e}")))?;
+                dev::bind_console().context("failed to mount /dev/console")?;
             }
         } else if StandardStreams::from_plan(self.plan) == StandardStreams::OutputOnly {
             File::open("/dev/null")
                 .and_then(|null| Ok(dup2_stdin(null)?))
-                .map_err(|e| failure(format!("failed to open /dev/null: {e}")))?;
+                .context("failed to open /dev/null")?;
         }
         Ok(())
     }
 
     /// Returns the path of the command.
     fn resolve_command(&self, env: &[String]) -> Result<PathBuf, Failure> {
-        let missing = || Failure { message: "no command specified".to_owned(), code: NOT_FOUND };
-        process::find_executable(
-            self.plan.args.first().ok_or_else(missing)?,
-            process::search_path(env),
-        )
+        let Some(name) = self.plan.args.first() else {
+            return Err(Failure { message: "no command specified".to_owned(), code: NOT_FOUND });
+        };
+        process::find_executable(name, process::search_path(env))
     }
 
     /// Sets the environment, runs the start hooks and confines this process.
     fn confine(&self, env: &[String]) -> Result<Command, Failure> {
         process::set_environment(env);
-        self.config.run_start_hooks(env).map_err(failure)?;
+        self.config.run_start_hooks(env)?;
         let init = self.plan.init.then(Init::prepare).transpose()?;
+
         let Some(entry) = &self.userns_entry else {
             let path = self.resolve_command(env)?;
-            return self.confinement.apply(|| Ok(())).map(|()| Command { path, init });
+            // `enter` has already changed the user.
+            self.confinement.apply(|| Ok(()))?;
+            return Ok(Command { path, init });
         };
+
         entry.enter()?;
         self.confinement.apply(|| entry.switch_user())?;
         // Resolve the command last, because execute permission depends on the container's user.
-        self.resolve_command(env).map(|path| Command { path, init })
+        let path = self.resolve_command(env)?;
+        Ok(Command { path, init })
     }
 
     /// Executes the command. Returns only if that fails.

@@ -14,28 +14,47 @@ use nix::unistd::{ForkResult, Pid};
 
 use super::namespaces::ChildPidNamespace;
 use crate::cgroup::running::Cgroup;
+use crate::error::{Context, OperationError};
 use crate::plan::Plan;
+use crate::runtime::failure;
 use crate::runtime::status::exit;
+use crate::wire::Failure;
 
 /// The first file descriptor after standard error.
 const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
 /// Flag of clone3(2) that creates the child in a cgroup. The constant in `libc` has a type that is too small.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
-const EXITED: &str = "the container's process exited during setup";
+
+/// Error from forking the child or from waiting for the other process.
+#[derive(Debug, thiserror::Error)]
+pub enum LaunchError {
+    #[error("the container's process exited during setup")]
+    Exited,
+    /// The child could not join the cgroup, and sent this message before it exited.
+    #[error("{0}")]
+    JoinCgroup(String),
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
+impl From<LaunchError> for Failure {
+    fn from(error: LaunchError) -> Self {
+        failure(error)
+    }
+}
 
 /// Synchronizes the parent and the child. Both operations fail if the other process has exited.
 pub struct Channel(UnixStream);
 
 impl Channel {
     /// Lets the other process continue.
-    pub fn notify(&self) -> Result<(), String> {
-        (&self.0).write_all(&[0]).map_err(|e| format!("the container's process has exited: {e}"))
+    pub fn notify(&self) -> Result<(), LaunchError> {
+        Ok((&self.0).write_all(&[0]).context("the container's process has exited")?)
     }
 
     /// Blocks until the other process calls [`Self::notify`].
-    pub fn wait(&self) -> Result<(), String> {
-        let result = (&self.0).read_exact(&mut [0]);
-        result.map_err(|_| EXITED.to_owned())
+    pub fn wait(&self) -> Result<(), LaunchError> {
+        (&self.0).read_exact(&mut [0]).map_err(|_| LaunchError::Exited)
     }
 }
 
@@ -79,31 +98,44 @@ pub fn spawn(
     plan: &Plan,
     cgroup: &Cgroup,
     body: impl FnOnce(Channel) -> i32,
-) -> Result<Child, String> {
+) -> Result<Child, LaunchError> {
     // Other processes in a shared PID namespace must not reach the host through the child's entries in /proc.
-    nix::sys::prctl::set_dumpable(false).map_err(|e| format!("prctl: {e}"))?;
-    // Before Linux 6.3, a process that is created in a cgroup does not get the CPU affinity of its cpuset.
-    let has_cpuset = plan.resources.cpuset_cpus.is_some() || plan.resources.cpuset_mems.is_some();
-    let directory = cgroup.unified_directory().filter(|_| !has_cpuset);
-    // clone3 fails if the daemon's seccomp filter denies it, and some kernels kill the child if `cgroup.kill` was ever
-    // written in either cgroup. The slower migration works in both cases.
-    let cloned = directory.and_then(|path| fork(plan, cgroup, Some(File::open(path).ok()?)).ok());
-    match cloned.map_or_else(|| fork(plan, cgroup, None), Ok)? {
+    nix::sys::prctl::set_dumpable(false).context("prctl")?;
+
+    let forked = match fork_in_cgroup(plan, cgroup) {
+        Some(forked) => forked,
+        None => fork(plan, cgroup, None)?,
+    };
+    match forked {
         Forked::Child(channel) => exit(body(channel)),
         Forked::Parent(child) => Ok(child),
     }
 }
 
+/// Tries to create the child directly in the cgroup, which is faster than a migration.
+fn fork_in_cgroup(plan: &Plan, cgroup: &Cgroup) -> Option<Forked> {
+    // Before Linux 6.3, such a process does not get the CPU affinity of its cpuset.
+    if plan.resources.cpuset_cpus.is_some() || plan.resources.cpuset_mems.is_some() {
+        return None;
+    }
+    let directory = File::open(cgroup.unified_directory()?).ok()?;
+
+    // clone3 fails if the daemon's seccomp filter denies it, and some kernels kill the child if
+    // `cgroup.kill` was ever written in either cgroup. The migration works in both cases.
+    fork(plan, cgroup, Some(directory)).ok()
+}
+
 /// Forks a child that is created in the cgroup v2 `directory`, or otherwise moves itself into `cgroup`.
-fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked, String> {
-    let (parent_end, child_end) =
-        UnixStream::pair().map_err(|e| format!("failed to create socket pair: {e}"))?;
+fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked, LaunchError> {
+    let (parent_end, child_end) = UnixStream::pair().context("failed to create socket pair")?;
     let namespace = ChildPidNamespace::set(&plan.pid)?;
+
     let forked = match &directory {
         Some(directory) => clone_into(directory),
         // SAFETY: this process has one thread, so the child may use the heap.
         None => unsafe { nix::unistd::fork() },
     };
+
     let pid = match forked {
         Ok(ForkResult::Parent { child }) => child,
         Ok(ForkResult::Child) => {
@@ -115,27 +147,37 @@ fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked,
                 let _ = write!(&channel.0, "failed to join cgroup: {error}");
                 exit(1);
             }
-            return if channel.notify().is_ok() { Ok(Forked::Child(channel)) } else { exit(1) };
+            if channel.notify().is_err() {
+                exit(1);
+            }
+            return Ok(Forked::Child(channel));
         }
-        Err(error) => return namespace.reset().and(Err(format!("fork: {error}"))),
+        Err(error) => {
+            namespace.reset()?;
+            return Err(OperationError::new("fork", error).into());
+        }
     };
     drop(child_end);
-    let result = namespace.reset().and_then(|()| wait_until_joined(&parent_end));
-    if result.is_err() {
+
+    let joined =
+        namespace.reset().map_err(LaunchError::from).and_then(|()| wait_until_joined(&parent_end));
+    if let Err(error) = joined {
         let _ = kill(pid, Signal::SIGKILL).and_then(|()| waitpid(pid, None));
+        return Err(error);
     }
-    result.map(|()| Forked::Parent(Child { pid, channel: Channel(parent_end) }))
+    Ok(Forked::Parent(Child { pid, channel: Channel(parent_end) }))
 }
 
 /// Waits for the child's first notification. A child that fails sends the error instead, and exits.
-fn wait_until_joined(mut stream: &UnixStream) -> Result<(), String> {
+fn wait_until_joined(mut stream: &UnixStream) -> Result<(), LaunchError> {
     let mut message = vec![0];
-    stream.read_exact(&mut message).map_err(|_| EXITED.to_owned())?;
+    stream.read_exact(&mut message).map_err(|_| LaunchError::Exited)?;
     if message == [0] {
         return Ok(());
     }
+
     let _ = stream.read_to_end(&mut message);
-    Err(String::from_utf8_lossy(&message).into_owned())
+    Err(LaunchError::JoinCgroup(String::from_utf8_lossy(&message).into_owned()))
 }
 
 /// Like fork(2), but creates the child in the cgroup v2 `directory`.
@@ -146,6 +188,7 @@ fn clone_into(directory: &File) -> nix::Result<ForkResult> {
         cgroup: directory.as_raw_fd().unsigned_abs().into(),
         ..CloneArgs::default()
     };
+
     // SAFETY: the kernel only reads `args`. Without a stack, the child continues on a copy of this one. This process has
     // one thread, so no lock of the C library is held, and its fork handlers are not needed.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of::<CloneArgs>()) };
@@ -163,6 +206,8 @@ fn clone_into(directory: &File) -> nix::Result<ForkResult> {
 pub fn close_descriptors_except(keep: &[RawFd]) {
     let mut keep = keep.to_vec();
     keep.sort_unstable();
+
+    // Close the gap below each kept descriptor, and everything above the last one.
     let mut first = FIRST_EXTRA_DESCRIPTOR;
     for next in keep.into_iter().chain([RawFd::MAX]) {
         if first < next {

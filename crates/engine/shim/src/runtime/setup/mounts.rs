@@ -13,6 +13,7 @@
 //! - [`paths`]: path resolution, and the rules for mount targets.
 
 pub mod dev;
+mod error;
 mod paths;
 mod requested;
 pub mod subpath;
@@ -25,8 +26,10 @@ use std::path::Path;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use pathrs::Root;
 
+pub use self::error::MountError;
 pub use self::paths::resolve_path;
 pub use self::requested::Sources;
+use crate::error::{Context, OperationError};
 use crate::open_tree::{self, set_read_only};
 use crate::plan::Plan;
 
@@ -41,9 +44,10 @@ pub struct Filesystem<'a> {
 impl<'a> Filesystem<'a> {
     /// Mounts `/proc`, `/dev` and `/sys` in the root filesystem at `root`. The calling process must be in the container's
     /// namespaces, because the kernel binds these filesystems to the namespaces of the process that mounts them.
-    pub fn new(plan: &'a Plan, root: &Path) -> Result<Self, String> {
-        let root = Root::open(root).map_err(|e| format!("failed to open root filesystem: {e}"))?;
+    pub fn new(plan: &'a Plan, root: &Path) -> Result<Self, MountError> {
+        let root = Root::open(root).context("failed to open root filesystem")?;
         paths::check_image(&root)?;
+
         system::mount_proc(&root)?;
         dev::create(plan, &root)?;
         let cgroup_tmpfs = system::mount_sys(plan, &root)?;
@@ -51,65 +55,69 @@ impl<'a> Filesystem<'a> {
     }
 
     /// Sets the container's kernel parameters.
-    pub fn write_sysctls(&self) -> Result<(), String> {
-        let write = |(name, value): (&String, &String)| {
+    pub fn write_sysctls(&self) -> Result<(), OperationError> {
+        for (name, value) in &self.plan.sysctls {
             system::write_sysctl(&self.root, name, value)
-                .map_err(|e| format!("failed to set sysctl {name} to {value:?}: {e}"))
-        };
-        self.plan.sysctls.iter().try_for_each(write)
+                .with_context(|| format!("failed to set sysctl {name} to {value:?}"))?;
+        }
+        Ok(())
     }
 
     /// Creates the mounts that the plan requests.
-    pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), String> {
-        let set_propagation = |kind| {
-            open_tree::set_flags(&self.root, kind)
-                .map_err(|e| format!("failed to set root mount propagation: {e}"))
-        };
+    pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), MountError> {
         // A recursive bind mount of a host directory above the root must not copy the root, because its /proc is not masked yet.
-        set_propagation(MsFlags::MS_UNBINDABLE)?;
+        self.set_propagation(MsFlags::MS_UNBINDABLE)?;
         requested::mount_all(self.plan, &self.root, sources)?;
-        set_propagation(MsFlags::MS_PRIVATE)
+        Ok(self.set_propagation(MsFlags::MS_PRIVATE)?)
+    }
+
+    fn set_propagation(&self, kind: MsFlags) -> Result<(), OperationError> {
+        open_tree::set_flags(&self.root, kind).context("failed to set root mount propagation")
     }
 
     /// Creates the working directory if it is missing, and returns its path without symlinks.
-    pub fn create_workdir(&self) -> Result<String, String> {
+    pub fn create_workdir(&self) -> Result<String, MountError> {
         let workdir = &self.plan.workdir;
         let path = paths::resolve_path(&self.root, Path::new(workdir))?;
         if path.starts_with("/proc") && path != Path::new("/proc") {
-            return Err(format!("working directory {workdir} must not be inside /proc"));
+            return Err(MountError::WorkdirInProc(workdir.clone()));
         }
+
         match self.root.resolve(&path) {
             Ok(fd) if paths::is_directory(&fd) => {}
-            Ok(_) => return Err(format!("working directory {workdir} is not a directory")),
-            Err(_) => paths::create(&self.root, &path, true)
-                .map(drop)
-                .map_err(|e| format!("cannot create working directory {workdir}: {e}"))?,
+            Ok(_) => return Err(MountError::WorkdirNotDirectory(workdir.clone())),
+            Err(_) => {
+                paths::create(&self.root, &path, true)
+                    .with_context(|| format!("cannot create working directory {workdir}"))?;
+            }
         }
+
         let path = path.into_os_string().into_string();
-        path.map_err(|_| format!("working directory {workdir} resolves to invalid UTF-8"))
+        path.map_err(|_| MountError::WorkdirNotUtf8(workdir.clone()))
     }
 
     /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's root.
-    pub fn enter(self) -> Result<(), String> {
+    pub fn enter(self) -> Result<(), MountError> {
         if !self.plan.system_paths {
             system::restrict_cgroups(self.cgroup_tmpfs.as_ref())?;
         }
         system::restrict_paths(self.plan, &self.root)?;
         if self.plan.read_only {
-            set_read_only(&self.root)
-                .map_err(|e| format!("failed to remount root filesystem read-only: {e}"))?;
+            set_read_only(&self.root).context("failed to remount root filesystem read-only")?;
         }
+
         // With both arguments set to ".", pivot_root(2) stacks the old root on top of the new one, so the image needs no
         // directory for the old root.
         nix::unistd::fchdir(&self.root)
             .and_then(|()| nix::unistd::pivot_root(".", "."))
             .and_then(|()| umount2(".", MntFlags::MNT_DETACH))
             .and_then(|()| nix::unistd::chdir("/"))
-            .map_err(|e| format!("pivot_root failed: {e}"))?;
+            .context("pivot_root failed")?;
+
         if self.plan.shared_mount_sources().next().is_some() {
             // As in Docker, a container with a shared bind mount has a shared root.
             mount(None::<&str>, "/", None::<&str>, MsFlags::MS_SHARED, None::<&str>)
-                .map_err(|e| format!("failed to set root mount propagation to shared: {e}"))?;
+                .context("failed to set root mount propagation to shared")?;
         }
         Ok(())
     }

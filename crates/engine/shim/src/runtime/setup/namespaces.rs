@@ -5,25 +5,29 @@ use std::fs::File;
 use nix::errno::Errno;
 use nix::sched::{CloneFlags, setns, unshare};
 
+use crate::error::{Context, OperationError};
 use crate::plan::Plan;
 use crate::spec::{NetworkMode, Sharing};
+
+/// A domain name was requested that would change the host's.
+#[derive(Debug, thiserror::Error)]
+#[error("domainname cannot be set in the host's UTS namespace")]
+pub struct HostDomainName;
 
 /// Holds this process's original PID namespace while its children are created in a different one.
 pub struct ChildPidNamespace(File);
 
 impl ChildPidNamespace {
     /// Selects the PID namespace of the children of this process.
-    pub fn set(sharing: &Sharing) -> Result<Self, String> {
-        let original = File::open("/proc/self/ns/pid")
-            .map_err(|e| format!("failed to open PID namespace: {e}"))?;
+    pub fn set(sharing: &Sharing) -> Result<Self, OperationError> {
+        let original = File::open("/proc/self/ns/pid").context("failed to open PID namespace")?;
         unshare_or_join("pid", CloneFlags::CLONE_NEWPID, sharing)?;
         Ok(Self(original))
     }
 
     /// Restores the original namespace for subsequent children, such as hooks.
-    pub fn reset(self) -> Result<(), String> {
-        setns(self.0, CloneFlags::CLONE_NEWPID)
-            .map_err(|e| format!("failed to reset PID namespace: {e}"))
+    pub fn reset(self) -> Result<(), OperationError> {
+        setns(self.0, CloneFlags::CLONE_NEWPID).context("failed to reset PID namespace")
     }
 }
 
@@ -49,38 +53,42 @@ pub fn network(plan: &Plan) -> Sharing {
 
 /// Moves this process into the namespaces returned by [`list`]. It must already be in the container's cgroup, which
 /// becomes the root of a new cgroup namespace.
-pub fn enter(plan: &Plan) -> Result<(), String> {
-    list(plan).iter().try_for_each(|(name, flag, sharing)| unshare_or_join(name, *flag, sharing))
+pub fn enter(plan: &Plan) -> Result<(), OperationError> {
+    for (name, flag, sharing) in list(plan) {
+        unshare_or_join(name, flag, &sharing)?;
+    }
+    Ok(())
 }
 
 /// Rejects a domain name for a container in the host's UTS namespace.
-pub fn check_domain_name(plan: &Plan) -> Result<(), String> {
+pub fn check_domain_name(plan: &Plan) -> Result<(), HostDomainName> {
     if plan.uts == Sharing::Host && plan.domainname.is_some() {
-        return Err("domainname cannot be set in the host's UTS namespace".to_owned());
+        return Err(HostDomainName);
     }
     Ok(())
 }
 
 /// Sets the host name and domain name, unless the UTS namespace is shared.
-pub fn set_hostname(plan: &Plan) -> Result<(), String> {
+pub fn set_hostname(plan: &Plan) -> Result<(), OperationError> {
     if plan.uts != Sharing::Private {
         return Ok(());
     }
-    nix::unistd::sethostname(&plan.hostname).map_err(|e| format!("failed to set hostname: {e}"))?;
+    nix::unistd::sethostname(&plan.hostname).context("failed to set hostname")?;
+
     let Some(domain) = &plan.domainname else { return Ok(()) };
     // SAFETY: the kernel reads `len` bytes, which is the length of the string.
     let result = unsafe { libc::setdomainname(domain.as_ptr().cast(), domain.len()) };
-    Errno::result(result).map(drop).map_err(|e| format!("failed to set domain name: {e}"))
+    Errno::result(result).map(drop).context("failed to set domain name")
 }
 
-fn unshare_or_join(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), String> {
+fn unshare_or_join(name: &str, flag: CloneFlags, sharing: &Sharing) -> Result<(), OperationError> {
     match sharing {
         Sharing::Host => Ok(()),
         Sharing::Private => {
-            unshare(flag).map_err(|e| format!("failed to create {name} namespace: {e}"))
+            unshare(flag).with_context(|| format!("failed to create {name} namespace"))
         }
         Sharing::Other(path) => File::open(path)
             .and_then(|namespace| Ok(setns(namespace, flag)?))
-            .map_err(|e| format!("failed to join {name} namespace {}: {e}", path.display())),
+            .with_context(|| format!("failed to join {name} namespace {}", path.display())),
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount as sys_mount};
 
+use crate::error::{Context, OperationError};
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Plan, PlanMount};
 use crate::runtime::user_namespace::UserNamespace;
@@ -14,29 +15,45 @@ use crate::runtime::user_namespace::UserNamespace;
 /// Maximum length of the mount options in bytes, slightly below the kernel's limit of one page.
 const MAX_OPTIONS_LEN: usize = 4000;
 
+/// Error from mounting the root filesystem or the image of an image mount.
+#[derive(Debug, thiserror::Error)]
+pub enum RootfsError {
+    #[error("image has too many layers to mount: {0}")]
+    TooManyLayers(usize),
+    #[error("image layers have no common parent directory")]
+    NoCommonParent,
+    #[error("path is not UTF-8: {0}")]
+    NotUtf8(PathBuf),
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
 /// Mounts the layers and the writable directory at `run_dir/rootfs`. The overlay is `volatile` because data outside volumes
 /// need not survive a node crash.
 pub fn mount(
     plan: &Plan,
     run_dir: &Path,
     userns: Option<&UserNamespace>,
-) -> Result<PathBuf, String> {
+) -> Result<PathBuf, RootfsError> {
     let target = run_dir.join("rootfs");
     let upper = plan.writable_layer.clone().unwrap_or_else(|| plan.dir.join("upper"));
     let work = plan.dir.join("work");
     for dir in [&target, &upper, &work] {
         fs::create_dir_all(dir)
-            .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
+            .with_context(|| format!("failed to create directory {}", dir.display()))?;
     }
+
     mount_images(plan, run_dir)?;
     if plan.layers.is_empty() {
         bind_upper_dir(&upper, &target)?;
         return Ok(target);
     }
+
     // A volatile overlay leaves this marker directory behind and cannot be remounted while it exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
     // The upper directory becomes the container's root, so it must have the mode and owner of the image's root.
     copy_root_metadata(plan, &upper);
+
     let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
     if let Some(userns) = userns {
         parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
@@ -47,32 +64,36 @@ pub fn mount(
         escape_path(&work)?
     );
     if options.len() > MAX_OPTIONS_LEN {
-        return Err(format!("image has too many layers to mount: {}", plan.layers.len()));
+        return Err(RootfsError::TooManyLayers(plan.layers.len()));
     }
+
     mount_overlay(parent.as_deref(), &target, &options)
-        .map_err(|e| format!("failed to mount root filesystem: {e}"))?;
+        .context("failed to mount root filesystem")?;
     Ok(target)
 }
 
 /// Mounts the images of image mounts on their sources. An overlay without an upper directory is read-only.
-fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), String> {
+fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
     for mount in &plan.mounts {
         let (PlanMount::Bind { source, .. }, Some(image)) = (mount, mount.image()) else {
             continue;
         };
-        let error = |error| format!("failed to mount image {}: {error}", image.id);
+        let operation = || format!("failed to mount image {}", image.id);
+
         // Such an overlay requires at least two layers.
         let empty = run_dir.join("empty");
-        [source, &empty].into_iter().try_for_each(fs::create_dir_all).map_err(error)?;
+        fs::create_dir_all(source).with_context(operation)?;
+        fs::create_dir_all(&empty).with_context(operation)?;
         if image.layers.is_empty() {
             continue;
         }
+
         let (parent, layers) = lower_dirs(&image.layers);
         let options = format!("lowerdir={layers}:{}", escape_path(&empty)?);
         if options.len() > MAX_OPTIONS_LEN {
-            return Err(format!("image has too many layers to mount: {}", image.layers.len()));
+            return Err(RootfsError::TooManyLayers(image.layers.len()));
         }
-        mount_overlay(parent.as_deref(), source, &options).map_err(error)?;
+        mount_overlay(parent.as_deref(), source, &options).with_context(operation)?;
     }
     Ok(())
 }
@@ -80,7 +101,10 @@ fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), String> {
 /// Mounts an overlay whose layer paths are relative to `parent`.
 fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io::Result<()> {
     let previous_dir = std::env::current_dir()?;
-    parent.map(std::env::set_current_dir).transpose()?;
+    if let Some(parent) = parent {
+        std::env::set_current_dir(parent)?;
+    }
+
     // Device files in the image must not work. The container's own devices are on a tmpfs.
     let flags = MsFlags::MS_NODEV;
     let result = sys_mount(Some("overlay"), target, Some("overlay"), flags, Some(options));
@@ -95,6 +119,7 @@ fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
         !dir.as_os_str().is_empty() && layers.iter().all(|layer| layer.starts_with(dir))
     });
     let parent = ancestor.filter(|dir| *dir != Path::new("/"));
+
     let names: Vec<String> = layers
         .iter()
         .rev()
@@ -107,8 +132,9 @@ fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
 }
 
 /// Escapes characters that are special in overlayfs mount options.
-fn escape_path(path: &Path) -> Result<String, String> {
-    let text = path.to_str().ok_or_else(|| format!("path is not UTF-8: {}", path.display()))?;
+fn escape_path(path: &Path) -> Result<String, RootfsError> {
+    let text = path.to_str().ok_or_else(|| RootfsError::NotUtf8(path.to_owned()))?;
+
     let mut out = String::with_capacity(text.len());
     for ch in text.chars() {
         if matches!(ch, ':' | ',' | '\\') {
@@ -124,8 +150,8 @@ fn map_layers(
     parent: Option<&Path>,
     run_dir: &Path,
     userns: &UserNamespace,
-) -> Result<PathBuf, String> {
-    let parent = parent.ok_or("image layers have no common parent directory")?;
+) -> Result<PathBuf, RootfsError> {
+    let parent = parent.ok_or(RootfsError::NoCommonParent)?;
     let target = run_dir.join("layers");
     fs::create_dir_all(&target)
         .and_then(|()| {
@@ -134,7 +160,7 @@ fn map_layers(
                 Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
             DetachedMount::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
         })
-        .map_err(|e| format!("failed to create ID-mapped mount of {}: {e}", parent.display()))?;
+        .with_context(|| format!("failed to create ID-mapped mount of {}", parent.display()))?;
     Ok(target)
 }
 
@@ -147,11 +173,11 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
 }
 
 /// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
-fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), String> {
+fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), OperationError> {
     let flags = libc::MOUNT_ATTR_NODEV;
     DetachedMount::open(source, false, Attributes { flags, private: true, ..Attributes::default() })
         .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
-        .map_err(|e| format!("failed to bind-mount {}: {e}", source.display()))
+        .with_context(|| format!("failed to bind-mount {}", source.display()))
 }
 
 #[cfg(test)]

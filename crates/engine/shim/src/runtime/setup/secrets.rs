@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MsFlags, mount as sys_mount};
 use zeroize::Zeroizing;
 
+use crate::error::{Context, OperationError};
 use crate::plan::{CANCEL_MARKER, FileHeader, Plan};
 use crate::spec::SecretEnv;
 
@@ -20,6 +21,20 @@ const DIR: &str = "files";
 /// File on the tmpfs that holds the secret variables for later commands. It is not mounted in the container.
 const ENV_FILE: &str = "env";
 
+/// Error from receiving or storing secrets. It never contains a secret value.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("failed to read secret variables: invalid JSON")]
+    InvalidVariables,
+    #[error("file for {0} is larger than 16 MiB")]
+    TooLarge(PathBuf),
+    /// The engine sent [`CANCEL_MARKER`].
+    #[error("setup canceled")]
+    Canceled,
+    #[error(transparent)]
+    Operation(#[from] OperationError),
+}
+
 /// A file on the tmpfs.
 pub struct SecretFile {
     /// Path within the container.
@@ -29,21 +44,21 @@ pub struct SecretFile {
 }
 
 /// Reads the secret variables, which precede the files.
-pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, String> {
+pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, SecretError> {
     let mut line = Zeroizing::new(String::new());
-    input.read_line(&mut line).map_err(|e| format!("failed to read secret variables: {e}"))?;
+    input.read_line(&mut line).context("failed to read secret variables")?;
+
     // Discard the parser error because it could contain a secret value.
-    let env =
-        serde_json::from_str(&line).map_err(|_| "failed to read secret variables: invalid JSON")?;
+    let env = serde_json::from_str(&line).map_err(|_| SecretError::InvalidVariables)?;
     Ok(SecretEnv(Zeroizing::new(env)))
 }
 
 /// Returns the variables that [`mount`] has stored. The caller must be in the shim's mount namespace and run directory.
-pub fn stored_env() -> Result<SecretEnv, String> {
+pub fn stored_env() -> Result<SecretEnv, SecretError> {
     match fs::read(Path::new(DIR).join(ENV_FILE)).map(Zeroizing::new) {
         Ok(data) => read_env(data.as_slice()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(SecretEnv::default()),
-        Err(error) => Err(format!("failed to read secret variables: {error}")),
+        Err(error) => Err(OperationError::new("failed to read secret variables", error).into()),
     }
 }
 
@@ -54,45 +69,51 @@ pub fn mount(
     run_dir: &Path,
     env: &SecretEnv,
     mut input: impl BufRead,
-) -> Result<Vec<SecretFile>, String> {
-    let mut files = Vec::new();
+) -> Result<Vec<SecretFile>, SecretError> {
     let dir = run_dir.join(DIR);
     let has_env = !env.0.is_empty();
     if has_env {
         mount_tmpfs(&dir)?;
-        write_env(&dir.join(ENV_FILE), env)
-            .map_err(|e| format!("failed to store secret variables: {e}"))?;
+        write_env(&dir.join(ENV_FILE), env).context("failed to store secret variables")?;
     }
-    loop {
-        let mut line = String::new();
-        let bytes_read =
-            input.read_line(&mut line).map_err(|e| format!("failed to read secrets: {e}"))?;
-        if bytes_read == 0 {
-            break;
-        }
-        if line.as_bytes() == CANCEL_MARKER {
-            return Err("setup canceled".to_owned());
-        }
-        let mut header: FileHeader =
-            serde_json::from_str(&line).map_err(|e| format!("failed to read secrets: {e}"))?;
+
+    let mut files = Vec::new();
+    while let Some(mut header) = read_header(&mut input)? {
         (header.uid, header.gid) = plan.to_host_owner(header.uid, header.gid);
-        if header.len > MAX_FILE_SIZE {
-            return Err(format!("file for {} is larger than 16 MiB", header.target.display()));
-        }
         if files.is_empty() && !has_env {
             mount_tmpfs(&dir)?;
         }
+
         let mut data = Zeroizing::new(vec![0; header.len]);
-        input.read_exact(&mut data).map_err(|e| format!("failed to read secrets: {e}"))?;
+        input.read_exact(&mut data).context("failed to read secrets")?;
+
         let path = dir.join(files.len().to_string());
         write(&path, &header, &data)
-            .map_err(|e| format!("failed to write file for {}: {e}", header.target.display()))?;
+            .with_context(|| format!("failed to write file for {}", header.target.display()))?;
         files.push(SecretFile { target: header.target, source: path });
     }
+
     if has_env || !files.is_empty() {
         remount_read_only(&dir)?;
     }
     Ok(files)
+}
+
+/// Reads the line that precedes a file. Returns `None` at EOF.
+fn read_header(input: &mut impl BufRead) -> Result<Option<FileHeader>, SecretError> {
+    let mut line = String::new();
+    if input.read_line(&mut line).context("failed to read secrets")? == 0 {
+        return Ok(None);
+    }
+    if line.as_bytes() == CANCEL_MARKER {
+        return Err(SecretError::Canceled);
+    }
+
+    let header: FileHeader = serde_json::from_str(&line).context("failed to read secrets")?;
+    if header.len > MAX_FILE_SIZE {
+        return Err(SecretError::TooLarge(header.target));
+    }
+    Ok(Some(header))
 }
 
 fn write(path: &Path, header: &FileHeader, data: &[u8]) -> std::io::Result<()> {
@@ -111,19 +132,20 @@ fn tmpfs_flags() -> MsFlags {
     MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC
 }
 
-fn mount_tmpfs(dir: &Path) -> Result<(), String> {
+fn mount_tmpfs(dir: &Path) -> Result<(), OperationError> {
     fs::create_dir_all(dir)
-        .map_err(|e| format!("failed to create directory {}: {e}", dir.display()))?;
+        .with_context(|| format!("failed to create directory {}", dir.display()))?;
+
     let mount =
         |options: &str| sys_mount(Some("tmpfs"), dir, Some("tmpfs"), tmpfs_flags(), Some(options));
     // `noswap` requires Linux 6.4.
     mount("mode=0700,noswap")
         .or_else(|_| mount("mode=0700"))
-        .map_err(|e| format!("failed to mount tmpfs for secrets: {e}"))
+        .context("failed to mount tmpfs for secrets")
 }
 
-fn remount_read_only(dir: &Path) -> Result<(), String> {
+fn remount_read_only(dir: &Path) -> Result<(), OperationError> {
     let flags = tmpfs_flags() | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
     sys_mount(None::<&str>, dir, None::<&str>, flags, None::<&str>)
-        .map_err(|e| format!("failed to remount secrets read-only: {e}"))
+        .context("failed to remount secrets read-only")
 }

@@ -15,20 +15,35 @@ use crate::spec::Sharing;
 const SYSTEM_V_IPC: [&str; 8] =
     ["msgmax", "msgmnb", "msgmni", "sem", "shm_rmid_forced", "shmall", "shmmax", "shmmni"];
 
+/// The reason why a sysctl is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum SysctlError {
+    #[error("sysctl {0} does not exist on this node")]
+    Unknown(String),
+    #[error("sysctl {0} conflicts with the container's hostname")]
+    Hostname(String),
+    #[error("sysctl {0} is outside the container's namespaces")]
+    NotNamespaced(String),
+    #[error("sysctl {name} cannot be set in the host's {kind} namespace")]
+    HostNamespace { name: String, kind: &'static str },
+    #[error("failed to identify the {kind} namespace: {source}")]
+    UnidentifiedNamespace { kind: &'static str, source: io::Error },
+}
+
 /// Rejects unknown sysctls. Per-interface sysctls are not checked because the container's
 /// interfaces differ from the host's.
-pub fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), String> {
-    let is_per_interface =
-        |name: &str| name.split('.').any(|part| matches!(part, "conf" | "neigh"));
-    let exists = |name: &str| Path::new("/proc/sys").join(name.replace('.', "/")).exists();
-    match sysctls.keys().find(|name| !is_per_interface(name) && !exists(name)) {
-        Some(name) => Err(format!("sysctl {name} does not exist on this node")),
-        None => Ok(()),
+pub fn check_sysctls(sysctls: &BTreeMap<String, String>) -> Result<(), SysctlError> {
+    for name in sysctls.keys() {
+        let is_per_interface = name.split('.').any(|part| matches!(part, "conf" | "neigh"));
+        if !is_per_interface && !Path::new("/proc/sys").join(name.replace('.', "/")).exists() {
+            return Err(SysctlError::Unknown(name.clone()));
+        }
     }
+    Ok(())
 }
 
 /// Rejects sysctls that would change the host. Must be called in the host's namespaces.
-pub fn check_isolation(plan: &Plan) -> Result<(), String> {
+pub fn check_isolation(plan: &Plan) -> Result<(), SysctlError> {
     let network = namespaces::network(plan);
     let namespaces = Namespaces { ipc: &plan.ipc, network: &network, uts: &plan.uts };
     plan.sysctls.keys().try_for_each(|name| namespaces.check(name))
@@ -42,23 +57,21 @@ struct Namespaces<'a> {
 }
 
 impl Namespaces<'_> {
-    fn check(&self, name: &str) -> Result<(), String> {
+    fn check(&self, name: &str) -> Result<(), SysctlError> {
         let components: Vec<&str> = name.split(['.', '/']).collect();
         let (kind, sharing) = match components.as_slice() {
             ["net", _, ..] => ("net", self.network),
             ["fs", "mqueue", _] => ("ipc", self.ipc),
             ["kernel", parameter] if SYSTEM_V_IPC.contains(parameter) => ("ipc", self.ipc),
             ["kernel", "domainname"] => ("uts", self.uts),
-            ["kernel", "hostname"] => {
-                return Err(format!("sysctl {name} conflicts with the container's hostname"));
-            }
-            _ => return Err(format!("sysctl {name} is outside the container's namespaces")),
+            ["kernel", "hostname"] => return Err(SysctlError::Hostname(name.to_owned())),
+            _ => return Err(SysctlError::NotNamespaced(name.to_owned())),
         };
 
         match is_host_namespace(kind, sharing) {
             Ok(false) => Ok(()),
-            Ok(true) => Err(format!("sysctl {name} cannot be set in the host's {kind} namespace")),
-            Err(error) => Err(format!("failed to identify the {kind} namespace: {error}")),
+            Ok(true) => Err(SysctlError::HostNamespace { name: name.to_owned(), kind }),
+            Err(source) => Err(SysctlError::UnidentifiedNamespace { kind, source }),
         }
     }
 }

@@ -14,6 +14,7 @@ use rustix::mount::{OpenTreeFlags, open_tree};
 
 use super::paths;
 use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path, mount_named};
+use crate::error::{Context, OperationError};
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Devices, Plan, ShmSource};
 use crate::profile::device::{self, DeviceNode};
@@ -44,19 +45,22 @@ const SHM: &str = "/dev/shm";
 const TTY_GROUP: u32 = 5;
 
 /// Mounts and populates `/dev`.
-pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
+pub fn create(plan: &Plan, root: &Root) -> Result<(), OperationError> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_STRICTATIME;
     mount_at_path(root, "/dev", "tmpfs", flags, "mode=755,size=65536k")?;
+
     create_nodes(plan, root)?;
-    create_symlinks(root).map_err(|e| format!("failed to create symlinks in /dev: {e}"))?;
+    create_symlinks(root).context("failed to create symlinks in /dev")?;
     if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
         paths::create(root, Path::new(CONSOLE), false)
-            .map_err(|e| format!("failed to create {CONSOLE}: {e}"))?;
+            .with_context(|| format!("failed to create {CONSOLE}"))?;
     }
+
     let tty_group = plan.to_host_id(IdKind::Group, TTY_GROUP);
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_group}");
     mount_at_path(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
     mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, "")?;
+
     match &plan.shm {
         _ if plan.ipc == Sharing::Host => bind_at_path(root, Path::new(SHM), Path::new(SHM), false),
         ShmSource::Bind(source) => bind_at_path(root, source, Path::new(SHM), false),
@@ -66,7 +70,7 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
             // Docker names the source `shm`, which scripts look for in the mount table.
             paths::open_or_create_dir(root, Path::new(SHM))
                 .and_then(|dir| mount_named("shm", &dir, "tmpfs", NOSUID_NODEV_NOEXEC, &options))
-                .map_err(|e| format!("cannot mount tmpfs on {SHM}: {e}"))
+                .with_context(|| format!("cannot mount tmpfs on {SHM}"))
         }
     }
 }
@@ -75,6 +79,7 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), String> {
 pub fn bind_console() -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let console = rustix::fs::open(CONSOLE, flags, Mode::empty())?;
+
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
@@ -84,28 +89,28 @@ pub fn bind_console() -> io::Result<()> {
 
 /// Creates the device nodes. If several devices have the same path, the first one is used, so requested devices override
 /// the defaults.
-fn create_nodes(plan: &Plan, root: &Root) -> Result<(), String> {
+fn create_nodes(plan: &Plan, root: &Root) -> Result<(), OperationError> {
     let requested: Vec<Device> = match &plan.devices {
         Devices::All(files) => {
             files.iter().flat_map(device::expand).chain(device::host_devices()).collect()
         }
         Devices::Some(files, _) => files.iter().flat_map(device::expand).collect(),
     };
-    let requested = requested.iter().filter_map(|file| {
-        Some((file.source.as_path(), file.target.as_path(), device::resolve_node(file)?))
-    });
+
+    for file in &requested {
+        if let Some(node) = device::resolve_node(file) {
+            create_node(root, &file.source, &file.target, &node)
+                .with_context(|| format!("failed to create device {}", file.target.display()))?;
+        }
+    }
+
     let (uid, gid) = plan.to_host_owner(0, 0);
-    let defaults = DEFAULT_DEVICES.map(|(path, major, minor)| {
-        (
-            Path::new(path),
-            Path::new(path),
-            DeviceNode { kind: 'c', major, minor, mode: 0o666, uid, gid },
-        )
-    });
-    requested.chain(defaults).try_for_each(|(source, target, node)| {
-        create_node(root, source, target, &node)
-            .map_err(|e| format!("failed to create device {}: {e}", target.display()))
-    })
+    for (path, major, minor) in DEFAULT_DEVICES {
+        let node = DeviceNode { kind: 'c', major, minor, mode: 0o666, uid, gid };
+        create_node(root, Path::new(path), Path::new(path), &node)
+            .with_context(|| format!("failed to create device {path}"))?;
+    }
+    Ok(())
 }
 
 fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> io::Result<()> {
@@ -114,6 +119,7 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
     let (Some(parent), Some(name)) = (parent, target.file_name()) else {
         return Err(io::Error::other("path must be under /dev"));
     };
+
     let directory = paths::open_or_create_dir(root, parent)?;
     let kind = if node.kind == 'b' { FileType::BlockDevice } else { FileType::CharacterDevice };
     match mknodat(&directory, name, kind, Mode::empty(), makedev(node.major, node.minor)) {
@@ -126,7 +132,9 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
         }
         Err(error) => return Err(error.into()),
     }
-    let (uid, gid) = (Uid::from_raw(node.uid), Gid::from_raw(node.gid));
+
+    let uid = Uid::from_raw(node.uid);
+    let gid = Gid::from_raw(node.gid);
     chownat(&directory, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW)?;
     Ok(chmodat(&directory, name, Mode::from_raw_mode(node.mode), AtFlags::empty())?)
 }

@@ -7,11 +7,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use pathrs::Root;
-use pathrs::error::{Error, ErrorKind};
+use pathrs::error::ErrorKind;
 use pathrs::flags::OpenFlags;
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, mknodat, openat2};
 use rustix::io::Errno;
 
+use super::MountError;
+use crate::error::Context;
 use crate::inode::descriptor_path;
 use crate::path::clean_path;
 
@@ -35,16 +37,22 @@ const OVERRIDABLE_PROC_FILES: &[&str] = &[
 /// Maximum number of symlinks in a path, as in the kernel.
 const MAX_SYMLINKS: usize = 40;
 
+/// Error from [`create`].
+#[derive(Debug, thiserror::Error)]
+#[error("{}", describe(.0))]
+pub struct CreateError(#[from] pathrs::error::Error);
+
 /// Rejects a mount target that would replace the root, `/dev`, a default device, or a part of `/proc` that the shim or the
 /// confinement relies on. `path` must contain no symlinks.
-pub fn check_target(path: &Path) -> Result<(), String> {
+pub fn check_target(path: &Path) -> Result<(), MountError> {
     if path == Path::new("/") {
-        return Err("the target resolves to the root directory".to_owned());
+        return Err(MountError::TargetIsRoot);
     }
+
     let in_proc = path.starts_with("/proc") && !is_overridable_proc_file(path);
     let is_device = RESERVED_DEVICES.iter().any(|name| path == Path::new("/dev").join(name));
     if in_proc || path == Path::new("/dev") || is_device {
-        return Err(format!("the target resolves to {}, which is reserved", path.display()));
+        return Err(MountError::ReservedTarget(path.to_owned()));
     }
     Ok(())
 }
@@ -56,12 +64,13 @@ fn is_overridable_proc_file(path: &Path) -> bool {
 }
 
 /// Rejects an image in which `/dev`, `/proc` or `/sys` is not a directory.
-pub fn check_image(root: &Root) -> Result<(), String> {
-    let is_invalid = |path: &&&str| root.resolve_nofollow(path).is_ok_and(|fd| !is_directory(&fd));
-    match SYSTEM_DIRS.iter().find(is_invalid) {
-        Some(path) => Err(format!("{path} in the image must be a directory")),
-        None => Ok(()),
+pub fn check_image(root: &Root) -> Result<(), MountError> {
+    for path in SYSTEM_DIRS {
+        if root.resolve_nofollow(path).is_ok_and(|fd| !is_directory(&fd)) {
+            return Err(MountError::InvalidSystemDir(path));
+        }
     }
+    Ok(())
 }
 
 /// Returns whether an open file is a directory. Returns `false` if `fstat` fails.
@@ -103,27 +112,29 @@ pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
-pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, String> {
+pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, CreateError> {
     if let Some(fd) = create_in_parent(root, path, is_directory) {
         return Ok(fd);
     }
-    let mode = fs::Permissions::from_mode(0o755);
+
+    let directory_mode = fs::Permissions::from_mode(0o755);
+    if is_directory {
+        return Ok(root.mkdir_all(path, &directory_mode)?.into());
+    }
+
     let flags =
         OpenFlags::O_CREAT | OpenFlags::O_EXCL | OpenFlags::O_NOFOLLOW | OpenFlags::O_CLOEXEC;
-    let created = if is_directory {
-        root.mkdir_all(path, &mode)
-    } else {
-        root.mkdir_all(path.parent().unwrap_or(Path::new("/")), &mode)
-            .and_then(|_| root.create_file(path, flags, &fs::Permissions::from_mode(0o644)))
-            .and_then(|_| root.resolve(path))
-    };
-    created.map(OwnedFd::from).map_err(|error| error_reason(&error))
+    root.mkdir_all(path.parent().unwrap_or(Path::new("/")), &directory_mode)?;
+    root.create_file(path, flags, &fs::Permissions::from_mode(0o644))?;
+    Ok(root.resolve(path)?.into())
 }
 
 /// The common case of [`create`], in which the parent exists and its path contains no symlinks. It takes 4 system calls,
 /// whereas pathrs takes about 60 to reopen a directory through procfs.
 fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<OwnedFd> {
-    let (parent, name) = (open_literal(root, path.parent()?).ok()?, Path::new(path.file_name()?));
+    let parent = open_literal(root, path.parent()?).ok()?;
+    let name = Path::new(path.file_name()?);
+
     // Neither call follows a symlink at `name`.
     let created = if is_directory {
         mkdirat(&parent, name, Mode::from_raw_mode(0o755))
@@ -135,47 +146,55 @@ fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<Owne
 
 /// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
 /// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
-pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, String> {
+pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, MountError> {
+    // In the common case, the existing part of the path contains no symlink.
     let mut path = clean_path(path);
     if matches!(open_literal(root, &path), Ok(_) | Err(Errno::NOENT)) {
         return Ok(path);
     }
+
     for _ in 0..MAX_SYMLINKS {
         let (existing, missing) = split_existing(root, &path)?;
+
+        // The first missing component may be a dangling symlink.
         let mut names = missing.components();
-        let next = names.next().filter(|_| !existing.starts_with("/proc"));
-        match next.and_then(|name| root.readlink(existing.join(name)).ok()) {
-            Some(link) => path = clean_path(existing.join(link).join(names.as_path())),
-            None => return Ok(existing.components().chain(missing.components()).collect()),
+        if !existing.starts_with("/proc")
+            && let Some(name) = names.next()
+            && let Ok(link) = root.readlink(existing.join(name))
+        {
+            path = clean_path(existing.join(link).join(names.as_path()));
+        } else {
+            return Ok(existing.components().chain(missing.components()).collect());
         }
     }
     Ok(path)
 }
 
 /// Splits a path into its existing prefix, with symlinks resolved, and the remainder.
-fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), String> {
+fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), MountError> {
     for existing in path.ancestors() {
         if let Ok(fd) = root.resolve(existing) {
             let missing = path.strip_prefix(existing).unwrap_or(Path::new(""));
             return Ok((container_path(root, &fd)?, missing.to_owned()));
         }
     }
-    Err(format!("failed to resolve {}", path.display()))
+    Err(MountError::Unresolvable(path.to_owned()))
 }
 
 /// Returns the path of an open file within the container.
-pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, String> {
-    let (root_path, path) = fs::read_link(descriptor_path(root))
-        .and_then(|root_path| Ok((root_path, fs::read_link(descriptor_path(fd))?)))
-        .map_err(|e| format!("failed to resolve container path: {e}"))?;
-    let relative = path
-        .strip_prefix(&root_path)
-        .map_err(|_| format!("{} is outside of the image", path.display()))?;
-    Ok(Path::new("/").join(relative))
+pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, MountError> {
+    let root_path =
+        fs::read_link(descriptor_path(root)).context("failed to resolve container path")?;
+    let path = fs::read_link(descriptor_path(fd)).context("failed to resolve container path")?;
+
+    match path.strip_prefix(&root_path) {
+        Ok(relative) => Ok(Path::new("/").join(relative)),
+        Err(_) => Err(MountError::OutsideRoot(path)),
+    }
 }
 
 /// Returns the OS error description without the path.
-fn error_reason(error: &Error) -> String {
+fn describe(error: &pathrs::error::Error) -> String {
     match error.kind() {
         ErrorKind::OsError(Some(number)) => {
             nix::errno::Errno::from_raw(number).desc().to_lowercase()
@@ -194,7 +213,7 @@ mod tests {
     fn reserved_targets_are_rejected() {
         let check = |path: &str| check_target(Path::new(path));
         for allowed in ["/data", "/device", "/dev/shm", "/dev/net/null", "/sys", "/proc/cpuinfo"] {
-            assert_eq!(check(allowed), Ok(()));
+            check(allowed).unwrap();
         }
         for rejected in ["/", "/dev", "/dev/null", "/proc", "/proc/sys", "/proc/1/attr"] {
             assert!(check(rejected).is_err(), "{rejected}");
@@ -241,9 +260,9 @@ mod tests {
     fn rejects_image_with_symlinked_system_dir() {
         let dir = tempfile::tempdir().unwrap();
         let root = Root::open(dir.path()).unwrap();
-        assert_eq!(check_image(&root), Ok(()));
+        check_image(&root).unwrap();
         symlink("/tmp", dir.path().join("dev")).unwrap();
         let expected = "/dev in the image must be a directory";
-        assert_eq!(check_image(&root), Err(expected.to_owned()));
+        assert_eq!(check_image(&root).unwrap_err().to_string(), expected);
     }
 }

@@ -14,7 +14,8 @@ use pathrs::Root;
 
 use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC};
 use super::tmpfs::Tmpfs;
-use super::{paths, subpath};
+use super::{MountError, paths, subpath};
+use crate::error::{Context, OperationError};
 use crate::inode::descriptor_path;
 use crate::open_tree::{Attributes, DetachedMount, SharedMounts};
 use crate::plan::{MaskedPath, Plan, PlanMount};
@@ -101,66 +102,87 @@ impl AttachedMounts {
 }
 
 /// Creates all requested mounts.
-pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), String> {
+pub fn mount_all(plan: &Plan, root: &Root, sources: Sources<'_>) -> Result<(), MountError> {
+    let mounts = list_mounts(plan, sources)?;
+
     let mut attached = AttachedMounts::default();
-    list_mounts(plan, sources)?.iter().try_for_each(|mount| mount.attach(root, &mut attached))
+    for mount in &mounts {
+        mount.attach(root, &mut attached)?;
+    }
+    Ok(())
 }
 
 /// Lists all mounts, parents before children, so that none hides another.
-fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, String> {
+fn list_mounts(plan: &Plan, sources: Sources<'_>) -> Result<Vec<Mount>, MountError> {
     let Sources { secrets, userns, shared } = sources;
-    let replaced = |target: &str| plan.mounts.iter().any(|m| m.target() == Path::new(target));
-    let generated =
-        GENERATED_FILES.iter().filter(|(_, target)| !replaced(target)).map(|(name, target)| {
-            let path = plan.dir.join(name);
-            let userns = userns.and_then(|userns| userns.idmap_fd(&path));
-            let flags = if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
-            let attributes = Attributes {
-                flags,
-                private: true,
-                user_namespace: userns,
-                ..Attributes::default()
-            };
-            let source = Source::Bind { path, recursive: false, attributes };
-            let description = format!("the container's {name}");
-            Ok(Mount {
-                target: target.into(),
-                description,
-                source,
-                optional: true,
-                binds_host_devices: false,
-            })
-        });
-    let secrets = secrets.into_iter().map(|SecretFile { target, source: path }| {
-        let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
-        // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
-        let attributes = Attributes { flags, private: true, ..Attributes::default() };
-        let source = Source::Bind { path, recursive: false, attributes };
-        let description = "a secret or config".to_owned();
-        Ok(Mount { target, description, source, optional: false, binds_host_devices: false })
-    });
-    let planned = plan.mounts.iter().map(|mount| Mount::from_plan(plan, mount, userns, shared));
-    let masks = plan.masked_paths.iter().map(|masked_path| Ok(Mount::mask(masked_path)));
-    let all = generated.chain(planned).chain(secrets).chain(masks);
-    let mut all: Vec<Mount> = all.collect::<Result<_, String>>()?;
+    let mut all = Vec::new();
+
+    for (name, target) in GENERATED_FILES {
+        let is_replaced = plan.mounts.iter().any(|mount| mount.target() == Path::new(target));
+        if !is_replaced {
+            all.push(Mount::generated_file(plan, name, target, userns));
+        }
+    }
+    for mount in &plan.mounts {
+        all.push(Mount::from_plan(plan, mount, userns, shared)?);
+    }
+    all.extend(secrets.into_iter().map(Mount::secret));
+    all.extend(plan.masked_paths.iter().map(Mount::mask));
+
     // The sort is stable, so a mask remains after a bind mount with the same target.
     all.sort_by(|a, b| a.target.cmp(&b.target));
     Ok(all)
 }
 
 impl Mount {
+    fn generated_file(
+        plan: &Plan,
+        name: &str,
+        target: &str,
+        userns: Option<&UserNamespace>,
+    ) -> Self {
+        let path = plan.dir.join(name);
+        let attributes = Attributes {
+            flags: if plan.read_only { libc::MOUNT_ATTR_RDONLY } else { 0 },
+            private: true,
+            user_namespace: userns.and_then(|userns| userns.idmap_fd(&path)),
+            ..Attributes::default()
+        };
+        Self {
+            target: target.into(),
+            description: format!("the container's {name}"),
+            source: Source::Bind { path, recursive: false, attributes },
+            optional: true,
+            binds_host_devices: false,
+        }
+    }
+
+    fn secret(file: SecretFile) -> Self {
+        // The files are already chowned to the mapped IDs, so no ID-mapped mount is needed.
+        let flags = libc::MOUNT_ATTR_RDONLY | ATTR_NOSUID_NODEV_NOEXEC;
+        let attributes = Attributes { flags, private: true, ..Attributes::default() };
+        Self {
+            target: file.target,
+            description: "a secret or config".to_owned(),
+            source: Source::Bind { path: file.source, recursive: false, attributes },
+            optional: false,
+            binds_host_devices: false,
+        }
+    }
+
     fn from_plan(
         plan: &Plan,
         mount: &PlanMount,
         userns: Option<&UserNamespace>,
         shared: &SharedMounts,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, MountError> {
         let target = mount.target().clone();
         let (description, source) = match mount {
             PlanMount::Bind {
                 source, read_only, propagation, recursive, flags, options, ..
             } => {
                 let description = describe_source(source)?;
+
                 let top_read_only = *read_only && options.writable_submounts;
                 let is_tree_read_only = *read_only && !top_read_only;
                 let attributes = Attributes {
@@ -169,24 +191,22 @@ impl Mount {
                     private: matches!(propagation, Propagation::Rprivate | Propagation::Private),
                     user_namespace: userns.and_then(|userns| userns.idmap_fd(source)),
                 };
+
                 let recursive = *recursive;
-                let clone = shared.get(&options.full_path(source));
-                let tree = match clone.filter(|_| propagation.is_shared()) {
-                    Some(root) => {
-                        subpath::verify(root, source, &options.subpath)?;
-                        Source::SharedBind {
-                            root: root.try_clone().map_err(|error| error.to_string())?,
-                            is_directory: paths::is_directory(root),
-                            attributes,
-                        }
+                let tree = if propagation.is_shared()
+                    && let Some(root) = shared.get(&options.full_path(source))
+                {
+                    subpath::verify(root, source, &options.subpath)?;
+                    Source::SharedBind {
+                        root: root.try_clone().map_err(MountError::Duplicate)?,
+                        is_directory: paths::is_directory(root),
+                        attributes,
                     }
-                    None if options.subpath.as_os_str().is_empty() => {
-                        Source::Bind { path: source.clone(), recursive, attributes }
-                    }
-                    None => {
-                        let file = subpath::open(source, &options.subpath)?;
-                        Source::Subpath { file, recursive, attributes }
-                    }
+                } else if options.subpath.as_os_str().is_empty() {
+                    Source::Bind { path: source.clone(), recursive, attributes }
+                } else {
+                    let file = subpath::open(source, &options.subpath)?;
+                    Source::Subpath { file, recursive, attributes }
                 };
                 (description, tree)
             }
@@ -194,6 +214,7 @@ impl Mount {
                 ("a tmpfs".to_owned(), Source::Tmpfs(Tmpfs::new(plan, *size, *mode, options)))
             }
         };
+
         let binds_host_devices = binds_host_devices(mount);
         Ok(Self { target, description, source, optional: false, binds_host_devices })
     }
@@ -209,18 +230,21 @@ impl Mount {
         }
     }
 
-    fn error(&self, reason: &str) -> String {
-        format!("cannot mount {} on {}: {reason}", self.description, self.target.display())
+    /// Adds the mount's source and target to an error.
+    fn error(&self, cause: impl std::error::Error + Send + Sync + 'static) -> MountError {
+        let operation = format!("cannot mount {} on {}", self.description, self.target.display());
+        OperationError::new(operation, cause).into()
     }
 
-    fn attach(&self, root: &Root, attached: &mut AttachedMounts) -> Result<(), String> {
+    fn attach(&self, root: &Root, attached: &mut AttachedMounts) -> Result<(), MountError> {
         let target = attached.rebase(&self.target);
         let mount_point = match self.open_target(root, &target, &attached.shared) {
             Ok(Some(mount_point)) => mount_point,
             Ok(None) => return Ok(()),
             Err(_) if self.optional => return Ok(()),
-            Err(reason) => return Err(self.error(&reason)),
+            Err(error) => return Err(self.error(error)),
         };
+
         let location = Location {
             requested: self.target.clone(),
             resolved: paths::container_path(root, &mount_point)?,
@@ -229,16 +253,23 @@ impl Mount {
             attached.shared.push(location.clone());
         }
         attached.parents.push(location);
-        let mismatch = match (self.source.is_directory(), paths::is_directory(&mount_point)) {
+
+        self.check_type(&mount_point)?;
+        self.attach_to(root, &mount_point).map_err(|error| self.error(error))
+    }
+
+    /// Rejects a file on a directory, and a directory on a file.
+    fn check_type(&self, mount_point: &OwnedFd) -> Result<(), MountError> {
+        let target_kind = match (self.source.is_directory(), paths::is_directory(mount_point)) {
             (Some(false), true) => "directory",
             (Some(true), false) => "file",
-            _ => return self.attach_to(root, &mount_point).map_err(|e| self.error(&e.to_string())),
+            _ => return Ok(()),
         };
-        Err(format!(
-            "cannot mount {} over the {mismatch} {}",
-            self.description,
-            self.target.display()
-        ))
+        Err(MountError::TypeMismatch {
+            description: self.description.clone(),
+            target_kind,
+            target: self.target.clone(),
+        })
     }
 
     fn attach_to(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
@@ -255,15 +286,17 @@ impl Mount {
         root: &Root,
         target: &Path,
         shared: &[Location],
-    ) -> Result<Option<OwnedFd>, String> {
+    ) -> Result<Option<OwnedFd>, MountError> {
         let target = paths::resolve_path(root, target)?;
         self.check(&target, shared)?;
+
         let mount_point = match (paths::open(root, &target), self.source.is_directory()) {
             (Some(mount_point), _) => mount_point,
             (None, None) => return Ok(None),
             (None, Some(is_directory)) => paths::create(root, &target, is_directory)
-                .map_err(|error| format!("cannot create the mount point: {error}"))?,
+                .context("cannot create the mount point")?,
         };
+
         // Another container may have changed a shared volume since the first check.
         self.check(&paths::container_path(root, &mount_point)?, shared)?;
         Ok(Some(mount_point))
@@ -271,16 +304,19 @@ impl Mount {
 
     /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
     /// the host.
-    fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), String> {
-        if !(self.binds_host_devices && resolved == self.target) {
+    fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), MountError> {
+        let may_use_reserved_target = self.binds_host_devices && resolved == self.target;
+        if !may_use_reserved_target {
             paths::check_target(resolved)?;
         }
-        let redirected = |mount: &&Location| {
-            resolved.starts_with(&mount.resolved) && !self.target.starts_with(&mount.requested)
-        };
-        shared.iter().find(redirected).map_or(Ok(()), |mount| {
-            Err(format!("the target resolves into the shared mount {}", mount.requested.display()))
-        })
+
+        for mount in shared {
+            let was_requested_inside = self.target.starts_with(&mount.requested);
+            if resolved.starts_with(&mount.resolved) && !was_requested_inside {
+                return Err(MountError::TargetInSharedMount(mount.requested.clone()));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -294,14 +330,17 @@ fn binds_host_devices(mount: &PlanMount) -> bool {
 }
 
 /// Describes the source of a bind mount for error messages. Fails if the source does not exist.
-fn describe_source(source: &Path) -> Result<String, String> {
-    let volume = source.parent().and_then(Path::file_name).filter(|_| source.ends_with("_data"));
-    match (fs::metadata(source), volume) {
-        (Err(_), _) => Err(format!("bind source path does not exist: {}", source.display())),
-        (Ok(_), Some(volume)) => Ok(format!("volume {}", volume.display())),
-        (Ok(meta), None) if meta.is_dir() => Ok(format!("the directory {}", source.display())),
-        (Ok(_), None) => Ok(format!("the file {}", source.display())),
+fn describe_source(source: &Path) -> Result<String, MountError> {
+    let metadata =
+        fs::metadata(source).map_err(|_| MountError::MissingSource(source.to_owned()))?;
+
+    if source.ends_with("_data")
+        && let Some(volume) = source.parent().and_then(Path::file_name)
+    {
+        return Ok(format!("volume {}", volume.display()));
     }
+    let kind = if metadata.is_dir() { "directory" } else { "file" };
+    Ok(format!("the {kind} {}", source.display()))
 }
 
 impl Source {

@@ -11,8 +11,9 @@ use nix::mount::{MsFlags, mount};
 use pathrs::Root;
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
-use super::paths;
+use super::{MountError, paths};
 use crate::cgroup::{self, ROOT as CGROUP_ROOT};
+use crate::error::{Context, OperationError};
 use crate::inode::descriptor_path;
 use crate::open_tree::{Attributes, DetachedMount, set_read_only};
 use crate::plan::Plan;
@@ -55,10 +56,10 @@ pub fn mount_at_path(
     kind: &str,
     flags: MsFlags,
     options: &str,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     paths::open_or_create_dir(root, Path::new(target))
         .and_then(|directory| mount_on_fd(&directory, kind, flags, options))
-        .map_err(|e| format!("cannot mount {kind} on {target}: {e}"))
+        .with_context(|| format!("cannot mount {kind} on {target}"))
 }
 
 /// Bind-mounts the host directory `source` on the directory `target`, which is created if it is missing.
@@ -67,11 +68,11 @@ pub fn bind_at_path(
     source: &Path,
     target: &Path,
     read_only: bool,
-) -> Result<(), String> {
+) -> Result<(), OperationError> {
     let flags = ATTR_NOSUID_NODEV_NOEXEC | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
     paths::open_or_create_dir(root, target)
         .and_then(|directory| bind_on_fd(&directory, source, false, flags))
-        .map_err(|e| format!("cannot mount {} on {}: {e}", source.display(), target.display()))
+        .with_context(|| format!("cannot mount {} on {}", source.display(), target.display()))
 }
 
 /// Creates a private bind mount with the `MOUNT_ATTR_*` `flags` on an open file or directory.
@@ -85,17 +86,15 @@ pub fn bind_on_fd(
     DetachedMount::open(source, recursive, attributes)?.attach(target.as_fd())
 }
 
-pub fn mount_proc(root: &Root) -> Result<(), String> {
+pub fn mount_proc(root: &Root) -> Result<(), OperationError> {
     mount_at_path(root, "/proc", "proc", NOSUID_NODEV_NOEXEC, "")
 }
 
 /// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1, returns the tmpfs that holds
 /// the hierarchies.
-pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
-    let flags = |read_only| {
-        if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC }
-    };
-    mount_at_path(root, "/sys", "sysfs", flags(!plan.system_paths), "")?;
+pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationError> {
+    mount_at_path(root, "/sys", "sysfs", system_flags(!plan.system_paths), "")?;
+
     let read_only = !plan.system_paths && !plan.writable_cgroups;
     let cgroups = Path::new(CGROUP_ROOT);
     if cgroup::is_unified() {
@@ -103,10 +102,11 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
             // A new mount in the host's cgroup namespace would reset the host's mount options, such as nsdelegate.
             bind_at_path(root, cgroups, cgroups, read_only)?;
         } else {
-            mount_at_path(root, CGROUP_ROOT, "cgroup2", flags(read_only), "")?;
+            mount_at_path(root, CGROUP_ROOT, "cgroup2", system_flags(read_only), "")?;
         }
         return Ok(None);
     }
+
     mount_at_path(root, CGROUP_ROOT, "tmpfs", NOSUID_NODEV_NOEXEC, "mode=755")?;
     // A nested container engine requires all hierarchies. Symlinks such as `cpu` -> `cpu,cpuacct` become separate mounts.
     for entry in std::fs::read_dir(cgroups).into_iter().flatten().flatten() {
@@ -115,7 +115,11 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, String> {
             bind_at_path(root, &source, &entry.path(), read_only)?;
         }
     }
-    paths::open_no_symlinks(root, cgroups).map_err(|e| format!("failed to open {CGROUP_ROOT}: {e}"))
+    paths::open_no_symlinks(root, cgroups).with_context(|| format!("failed to open {CGROUP_ROOT}"))
+}
+
+fn system_flags(read_only: bool) -> MsFlags {
+    if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC }
 }
 
 /// Writes a kernel parameter through the container's procfs.
@@ -127,31 +131,42 @@ pub fn write_sysctl(root: &Root, name: &str, value: &str) -> io::Result<()> {
 }
 
 /// Makes the tmpfs that holds the cgroup v1 hierarchies read-only.
-pub fn restrict_cgroups(cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), String> {
+pub fn restrict_cgroups(cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), OperationError> {
     if let Some(tmpfs) = cgroup_tmpfs {
         set_read_only(tmpfs)
-            .map_err(|e| format!("failed to remount {CGROUP_ROOT} read-only: {e}"))?;
+            .with_context(|| format!("failed to remount {CGROUP_ROOT} read-only"))?;
     }
     Ok(())
 }
 
 /// Applies the read-only and masked paths. Skips missing paths, and default paths that a mount has replaced with a
 /// symlink, because they expose no data.
-pub fn restrict_paths(plan: &Plan, root: &Root) -> Result<(), String> {
-    let apply = |path: &String, restriction: fn(&OwnedFd) -> io::Result<()>| {
-        let is_default = MASKED_PATHS.iter().chain(READONLY_PATHS).any(|default| default == path);
-        let resolved = if is_default {
-            PathBuf::from(path)
-        } else {
-            paths::resolve_path(root, Path::new(path))?
-        };
-        paths::open_no_symlinks(root, &resolved)
-            .and_then(|fd| fd.as_ref().map_or(Ok(()), restriction))
-            .map_err(|e| format!("failed to restrict access to {path}: {e}"))
-    };
+pub fn restrict_paths(plan: &Plan, root: &Root) -> Result<(), MountError> {
     let restricted = plan.restricted_paths.with_defaults(plan.system_paths);
-    restricted.read_only.iter().flatten().try_for_each(|path| apply(path, bind_read_only))?;
-    restricted.masked.iter().flatten().try_for_each(|path| apply(path, mask))
+    for path in restricted.read_only.iter().flatten() {
+        restrict_path(root, path, bind_read_only)?;
+    }
+    for path in restricted.masked.iter().flatten() {
+        restrict_path(root, path, mask)?;
+    }
+    Ok(())
+}
+
+fn restrict_path(
+    root: &Root,
+    path: &str,
+    restrict: fn(&OwnedFd) -> io::Result<()>,
+) -> Result<(), MountError> {
+    let is_default = MASKED_PATHS.contains(&path) || READONLY_PATHS.contains(&path);
+    let resolved =
+        if is_default { PathBuf::from(path) } else { paths::resolve_path(root, Path::new(path))? };
+
+    let result = match paths::open_no_symlinks(root, &resolved) {
+        Ok(Some(file)) => restrict(&file),
+        Ok(None) => Ok(()),
+        Err(error) => Err(error),
+    };
+    Ok(result.with_context(|| format!("failed to restrict access to {path}"))?)
 }
 
 /// Makes a path read-only. The bind mount inherits the other flags of the mount that contains the path.

@@ -24,6 +24,7 @@ impl Tmpfs {
     pub fn new(plan: &Plan, size: Option<u64>, mode: u32, options: &[String]) -> Self {
         let mut data = vec![format!("mode={mode:o}")];
         data.extend(size.map(|size| format!("size={size}")));
+
         let mut tmpfs = Self { flags: NOSUID_NODEV_NOEXEC, data, propagation: None };
         for option in options {
             if let Some(propagation) = mount_flags::propagation(option) {
@@ -43,6 +44,7 @@ impl Tmpfs {
     /// Sets the propagation type of the tmpfs that was mounted on `mount_point`.
     pub fn set_propagation(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
         let Some(propagation) = self.propagation else { return Ok(()) };
+
         // The descriptor refers to the directory that the tmpfs covers.
         let path = paths::container_path(root, mount_point).map_err(io::Error::other)?;
         let mounted = paths::open_no_symlinks(root, &path)?.ok_or(io::ErrorKind::NotFound)?;
@@ -52,10 +54,10 @@ impl Tmpfs {
 
 /// Maps the `uid` and `gid` options from container IDs to host IDs.
 fn with_host_id(plan: &Plan, option: &str) -> String {
-    let owner = option.split_once('=').filter(|(name, _)| matches!(*name, "uid" | "gid"));
-    match owner.and_then(|(name, id)| Some((name, id.parse::<u32>().ok()?))) {
-        Some(("uid", id)) => format!("uid={}", plan.to_host_id(IdKind::User, id)),
-        Some((_, id)) => format!("gid={}", plan.to_host_id(IdKind::Group, id)),
-        None => option.to_owned(),
+    let Some((name, value)) = option.split_once('=') else { return option.to_owned() };
+    match (name, value.parse()) {
+        ("uid", Ok(id)) => format!("uid={}", plan.to_host_id(IdKind::User, id)),
+        ("gid", Ok(id)) => format!("gid={}", plan.to_host_id(IdKind::Group, id)),
+        _ => option.to_owned(),
     }
 }
