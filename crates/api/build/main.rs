@@ -64,10 +64,12 @@ fn use_shared_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<d
             file.message_type.push(DescriptorProto { name, ..task_spec.clone() });
         }
     }
+
     let mut messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
     let task = messages.find(|m| m.name() == "Task").ok_or("message Task not found")?;
     let spec =
         task.field.iter_mut().find(|f| f.name() == "spec").ok_or("field Task.spec not found")?;
     spec.type_name = Some(SHARED_TASK_SPEC.to_owned());
+
     Ok(())
 }

@@ -43,10 +43,11 @@ pub enum AutoUpdateError {
 impl AutoUpdate {
     /// Creates a policy from `digest` or a version range.
     pub fn parse(text: &str) -> Result<Self, AutoUpdateError> {
-        let semver = match text {
-            DIGEST => String::new(),
-            range => range.parse::<VersionRange>().map(|_| range.to_owned())?,
-        };
+        let mut semver = String::new();
+        if text != DIGEST {
+            text.parse::<VersionRange>()?;
+            semver = text.to_owned();
+        }
         Ok(Self { semver, interval: Some(time::to_proto(DEFAULT_INTERVAL)) })
     }
 
@@ -57,7 +58,10 @@ impl AutoUpdate {
 
     /// Returns the version range, or `None` if the policy follows a digest.
     pub fn range(&self) -> Result<Option<VersionRange>, AutoUpdateError> {
-        (!self.semver.is_empty()).then(|| self.semver.parse()).transpose()
+        if self.semver.is_empty() {
+            return Ok(None);
+        }
+        self.semver.parse().map(Some)
     }
 
     /// Describes the policy, such as "^1.2, every 5m0s".
@@ -76,16 +80,20 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), AutoUpdateError> {
     if spec.is_job() && spec.schedule.is_none() {
         return Err(AutoUpdateError::UnscheduledJob);
     }
-    let (range, name) = (policy.range()?, image(spec));
+
+    let range = policy.range()?;
+    let name = image(spec);
     let Ok(reference) = ImageRef::parse(name) else { return Ok(()) };
-    if swarm_reference::is_image_id(name) || reference.tag.is_none() && reference.digest.is_some() {
+    let has_only_digest = reference.tag.is_none() && reference.digest.is_some();
+    if swarm_reference::is_image_id(name) || has_only_digest {
         return Err(AutoUpdateError::Untagged(name.to_owned()));
     }
+
     let tag = reference.tag.as_deref().unwrap_or("latest");
-    match range.is_some() && TagVersion::parse(tag).is_none() {
-        true => Err(AutoUpdateError::NotAVersion(tag.to_owned())),
-        false => Ok(()),
+    if range.is_some() && TagVersion::parse(tag).is_none() {
+        return Err(AutoUpdateError::NotAVersion(tag.to_owned()));
     }
+    Ok(())
 }
 
 /// Returns the image reference of a spec.
@@ -133,32 +141,43 @@ impl Service {
         let current = image(self.spec.as_ref()?);
         let is_rollback =
             matches!(self.update_state(), RollbackStarted | RollbackPaused | RollbackCompleted);
-        let replaced = self.history.last().filter(|_| is_rollback).and_then(|r| r.spec.as_ref());
-        let automatic = self.last_auto_update().map(|status| status.image.as_str());
-        replaced.map(image).into_iter().chain(automatic).find(|image| *image != current)
+        if is_rollback
+            && let Some(replaced) = self.history.last().and_then(|revision| revision.spec.as_ref())
+            && image(replaced) != current
+        {
+            return Some(image(replaced));
+        }
+
+        // The service runs the image that preceded the last automatic update.
+        let automatic = self.last_auto_update()?.image.as_str();
+        (automatic != current).then_some(automatic)
     }
 
     /// Replaces the image of `desired` with the automatically selected one, unless it declares a new image or range.
     pub fn keep_auto_updated_image(&self, desired: &mut ServiceSpec) {
         let (Some(status), Some(current)) = (self.last_auto_update(), &self.spec) else { return };
-        let range = |spec: &ServiceSpec| spec.auto_update.as_ref().map(|p| p.semver.clone());
-        let parse = |name: &str| ImageRef::parse(name).ok();
-        let (Some(requested), Some(declared)) =
-            (parse(image(desired)), parse(&status.declared_image))
-        else {
+        let Ok(requested) = ImageRef::parse(image(desired)) else { return };
+        let Ok(declared) = ImageRef::parse(&status.declared_image) else { return };
+
+        let desired_range = desired.auto_update.as_ref().map(|policy| &policy.semver);
+        let current_range = current.auto_update.as_ref().map(|policy| &policy.semver);
+        if desired_range != current_range || requested.tagged_name() != declared.tagged_name() {
             return;
-        };
-        // Clients resolve the declared tag on each deployment. Its digest matters only while the service runs that tag.
-        let runs_tag = parse(image(current)).is_some_and(|current| current.tag == declared.tag);
-        let is_new_digest = runs_tag
-            && requested.digest.is_some()
+        }
+
+        // Clients resolve the declared tag on each deployment, so a new digest does not mean that
+        // the user changed anything. If the service has moved from `1.2` to `1.3`, a rebuilt `1.2`
+        // must not downgrade it. The digest therefore counts only while the service runs the
+        // declared tag.
+        let runs_declared_tag =
+            ImageRef::parse(image(current)).is_ok_and(|running| running.tag == declared.tag);
+        let is_new_digest = requested.digest.is_some()
             && requested.digest != declared.digest
             && image(desired) != status.image;
-        if range(desired) == range(current)
-            && requested.tagged_name() == declared.tagged_name()
-            && !is_new_digest
-        {
-            set_image(desired, image(current), platforms(current));
+        if runs_declared_tag && is_new_digest {
+            return;
         }
+
+        set_image(desired, image(current), platforms(current));
     }
 }

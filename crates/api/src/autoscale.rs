@@ -133,8 +133,10 @@ impl Service {
 
     /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
     pub fn node_before_sleep(&self, slot: u64) -> Option<&str> {
-        let mut earlier = self.scale_events.iter().rev().skip_while(|event| event.from > 0);
-        let (_woken, slept) = (earlier.next()?, earlier.next()?);
+        // The event that put the service to sleep precedes the last one that started from zero.
+        let woken = self.scale_events.iter().rposition(|event| event.from == 0)?;
+        let slept = self.scale_events[..woken].last()?;
+
         let index = usize::try_from(slot).ok()?.checked_sub(1)?;
         slept.node_ids.get(index).map(String::as_str)
     }

@@ -102,6 +102,7 @@ impl CanaryConfig {
                             the last step";
             return Err(invalid("steps", format!("{steps:?}"), expected));
         }
+
         for (setting, wait) in
             [("interval", self.step_interval()), ("timeout", self.step_timeout())]
         {
@@ -109,6 +110,7 @@ impl CanaryConfig {
                 return Err(invalid(setting, duration::format(wait), "1s to 168h"));
             }
         }
+
         if self.min_requests == Some(0) {
             return Err(invalid("minimum of requests", "0".into(), "at least 1"));
         }
@@ -119,6 +121,7 @@ impl CanaryConfig {
         if let Some(percent) = self.max_latency_increase.filter(|p| !(0.0..=10_000.0).contains(p)) {
             return Err(invalid("latency increase", format!("{percent}%"), "0% to 10000%"));
         }
+
         if self.tolerated_latency() > MAX_LATENCY_FLOOR {
             let floor = duration::format(self.tolerated_latency());
             return Err(invalid("latency floor", floor, "0s to 1m"));
@@ -132,8 +135,8 @@ impl CanaryConfig {
     /// Describes the settings, as pairs of a label and a value.
     pub fn describe(&self) -> [(&'static str, String); 6] {
         let steps: Vec<String> = self.steps.iter().map(|step| format!("{step}%")).collect();
-        let (floor, timeout) = (self.tolerated_latency(), self.step_timeout());
-        let (floor, timeout) = (duration::format(floor), duration::format(timeout));
+        let floor = duration::format(self.tolerated_latency());
+        let timeout = duration::format(self.step_timeout());
         [
             ("Steps", steps.join(", ")),
             ("Interval", duration::format(self.step_interval())),
@@ -165,9 +168,10 @@ impl CanaryTimeoutAction {
 
 /// Parses a percentage such as `0.5%`. The sign is required, because a bare `0.05` could also be meant as a ratio.
 pub fn parse_percent(text: &str) -> Result<f32, CanaryError> {
-    let number = text.strip_suffix('%').and_then(|number| number.parse::<f32>().ok());
-    let error = || invalid("percentage", format!("{text:?}"), "a number and a % sign, such as 5%");
-    number.filter(|number| number.is_finite()).ok_or_else(error)
+    match text.strip_suffix('%').map(str::parse::<f32>) {
+        Some(Ok(number)) if number.is_finite() => Ok(number),
+        _ => Err(invalid("percentage", format!("{text:?}"), "a number and a % sign, such as 5%")),
+    }
 }
 
 /// Parses the share of a step, such as `10` or `10%`.
@@ -223,7 +227,8 @@ impl CanaryTraffic {
 
     /// Describes the traffic, such as `1200 requests, 0.25% errors, p95 16ms`.
     pub fn describe(&self) -> String {
-        let (errors, latency) = (self.describe_errors(), self.describe_latency());
+        let errors = self.describe_errors();
+        let latency = self.describe_latency();
         match self.requests {
             0 => "no requests".into(),
             requests => format!("{requests} requests, {errors} errors, p95 {latency}"),

@@ -68,6 +68,7 @@ impl Certificate {
 
     /// Returns the state at `now`.
     pub fn state(&self, now: i64) -> CertificateState {
+        // The cluster's CA has issued the certificate in place of the selected issuer.
         let is_temporary = |current: &IssuedCertificate| {
             current.issuer() == CertificateIssuer::Cluster && current.issuer() != self.issuer()
         };
@@ -114,9 +115,11 @@ impl Cluster {
 
     /// Returns the provider for the DNS-01 challenges of `host`.
     pub fn dns_provider(&self, host: &str) -> Option<&DnsProvider> {
-        let is_name = host.parse::<IpAddr>().is_err();
+        if host.parse::<IpAddr>().is_ok() {
+            return None;
+        }
         let matching =
-            self.dns_providers().iter().filter(|p| is_name && is_in_domain(host, &p.domain));
+            self.dns_providers().iter().filter(|provider| is_in_domain(host, &provider.domain));
         matching.max_by_key(|provider| provider.domain.len())
     }
 }

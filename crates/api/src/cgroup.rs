@@ -86,6 +86,7 @@ impl CgroupOptions {
             Some(0..) if limits.memory_bytes <= 0 => return Err(CgroupError::SwapWithoutMemory),
             _ => {}
         }
+
         self.check_cpu(limits)?;
         check_range("the block I/O weight", self.blkio_weight.into(), BLKIO_WEIGHTS)?;
         if self.blkio_devices.len() > MAX_BLKIO_DEVICES {
@@ -99,16 +100,19 @@ impl CgroupOptions {
         check_range("cpu_period", self.cpu_period, CPU_PERIODS)?;
         check_range("cpu_rt_period", self.cpu_rt_period, RT_MICROS)?;
         check_range("cpu_rt_runtime", self.cpu_rt_runtime, RT_MICROS)?;
+
         let nano_cpus = u64::try_from(limits.nano_cpus).unwrap_or(0);
         let has_quota = nano_cpus > 0 && self.cpu_period > 0;
         if has_quota && nano_cpus_to_quota(nano_cpus, self.cpu_period) < MIN_CPU_QUOTA {
             return Err(CgroupError::QuotaTooSmall);
         }
+
         let period = if self.cpu_rt_period == 0 { DEFAULT_RT_PERIOD } else { self.cpu_rt_period };
         if self.cpu_rt_runtime > period {
             return Err(CgroupError::RuntimeAbovePeriod);
         }
-        [&self.cpuset_cpus, &self.cpuset_mems].into_iter().try_for_each(|list| check_cpuset(list))
+        check_cpuset(&self.cpuset_cpus)?;
+        check_cpuset(&self.cpuset_mems)
     }
 
     /// Returns the limits of the block device at `path`, and adds the device if it has none.
@@ -147,18 +151,26 @@ fn check_range(
 }
 
 fn check_cpuset(list: &str) -> Result<(), CgroupError> {
-    let index = |text: &str| {
-        let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-        text.parse::<u32>().ok().filter(|index| is_number && *index <= MAX_CPUSET_INDEX)
-    };
-    let is_valid = |item: &str| {
-        let (first, last) = item.split_once('-').unwrap_or((item, item));
-        index(first).zip(index(last)).is_some_and(|(first, last)| first <= last)
-    };
-    if list.is_empty() || list.split(',').all(is_valid) {
+    if list.is_empty() {
         return Ok(());
     }
-    Err(CgroupError::Cpuset(list.to_owned()))
+
+    for item in list.split(',') {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        match (parse_cpuset_index(first), parse_cpuset_index(last)) {
+            (Some(first), Some(last)) if first <= last => {}
+            _ => return Err(CgroupError::Cpuset(list.to_owned())),
+        }
+    }
+    Ok(())
+}
+
+fn parse_cpuset_index(text: &str) -> Option<u32> {
+    // `parse` alone would accept a leading `+`.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok().filter(|index| *index <= MAX_CPUSET_INDEX)
 }
 
 fn check_device(device: &BlockDeviceLimits) -> Result<(), CgroupError> {

@@ -100,10 +100,14 @@ impl std::fmt::Display for Constraint {
 impl Constraint {
     /// Parses a constraint expression.
     pub fn parse(text: &str) -> Result<Self, ConstraintError> {
-        let (key, operator, value) = [("==", Operator::Equal), ("!=", Operator::NotEqual)]
-            .into_iter()
-            .find_map(|(sign, op)| text.split_once(sign).map(|(k, v)| (k.trim(), op, v.trim())))
-            .ok_or_else(|| ConstraintError::Operator(text.to_owned()))?;
+        let (key, operator, value) = if let Some((key, value)) = text.split_once("==") {
+            (key.trim(), Operator::Equal, value.trim())
+        } else if let Some((key, value)) = text.split_once("!=") {
+            (key.trim(), Operator::NotEqual, value.trim())
+        } else {
+            return Err(ConstraintError::Operator(text.to_owned()));
+        };
+
         if !KEY_PATTERN.is_match(key) {
             return Err(ConstraintError::Key { text: text.to_owned(), key: key.to_owned() });
         }
@@ -116,26 +120,32 @@ impl Constraint {
     /// Parses a constraint expression and rejects it if no node could ever satisfy it.
     pub fn parse_satisfiable(text: &str) -> Result<Self, ConstraintError> {
         let constraint = Self::parse(text)?;
-        let (text, key) = (text.to_owned(), constraint.key.clone());
+        let text = text.to_owned();
+        let key = constraint.key.clone();
         if !is_valid_key(&key) {
             return Err(ConstraintError::UnknownKey { text, suggestion: suggest_key(&key), key });
         }
+
         let value = constraint.value.as_str();
-        let key_is = |name: &str| key.eq_ignore_ascii_case(name);
-        let allowed = if key_is("node.role") {
-            let is_valid =
-                ["manager", "worker"].iter().any(|role| role.eq_ignore_ascii_case(value));
-            (!is_valid && constraint.operator == Operator::Equal).then_some("manager or worker")
-        } else if key_is("node.ip") {
-            let is_valid = value.parse::<IpAddr>().is_ok() || value.parse::<IpNet>().is_ok();
-            (!is_valid).then_some("an IP address or a subnet")
-        } else {
-            None
-        };
-        match allowed {
-            Some(allowed) => Err(ConstraintError::Unsatisfiable { text, key, allowed }),
-            None => Ok(constraint),
+        if key.eq_ignore_ascii_case("node.role") {
+            let is_role =
+                value.eq_ignore_ascii_case("manager") || value.eq_ignore_ascii_case("worker");
+            if !is_role && constraint.operator == Operator::Equal {
+                return Err(ConstraintError::Unsatisfiable {
+                    text,
+                    key,
+                    allowed: "manager or worker",
+                });
+            }
         }
+        if key.eq_ignore_ascii_case("node.ip")
+            && value.parse::<IpAddr>().is_err()
+            && value.parse::<IpNet>().is_err()
+        {
+            let allowed = "an IP address or a subnet";
+            return Err(ConstraintError::Unsatisfiable { text, key, allowed });
+        }
+        Ok(constraint)
     }
 
     /// Returns whether `values` satisfy the constraint: `==` requires at least one equal value, and `!=` requires none.
@@ -148,6 +158,7 @@ impl Constraint {
     pub fn matches(&self, node: &Node) -> bool {
         let description = node.description.as_ref();
         let platform = description.and_then(|d| d.platform.as_ref());
+
         // Avoid allocations here: this runs for thousands of nodes in a row.
         let key_is = |name: &str| self.key.eq_ignore_ascii_case(name);
         if key_is("node.id") {
@@ -166,8 +177,8 @@ impl Constraint {
         } else if key_is("node.platform.os") {
             self.matches_any(&[platform.map_or("", |p| &p.os)])
         } else if key_is("node.platform.arch") {
-            let (actual, expected) = (platform.map_or("", |p| &p.architecture), &self.value);
-            let equal = normalize_arch(actual).eq_ignore_ascii_case(normalize_arch(expected));
+            let actual = normalize_arch(platform.map_or("", |platform| &platform.architecture));
+            let equal = actual.eq_ignore_ascii_case(normalize_arch(&self.value));
             equal == (self.operator == Operator::Equal)
         } else {
             self.matches_label(node)
@@ -181,18 +192,16 @@ impl Constraint {
     /// Returns the value of the label selected by the key, or an empty string if the node does not have that label.
     /// Returns `None` if the key is not a label key. Label names are case-sensitive.
     pub fn label_value<'n>(&self, node: &'n Node) -> Option<&'n str> {
-        let strip_key_prefix = |prefix: &str| match self.key.get(..prefix.len()) {
-            Some(start) if start.eq_ignore_ascii_case(prefix) => self.key.get(prefix.len()..),
-            _ => None,
-        };
-        let engine = node.description.as_ref().and_then(|d| d.engine.as_ref());
-        let annotations = node.spec.as_ref().and_then(|s| s.annotations.as_ref());
-        let (labels, name) = if let Some(name) = strip_key_prefix("node.labels.") {
-            (annotations.map(|a| &a.labels), name)
+        let value = if let Some(name) = strip_prefix_ignoring_case(&self.key, "node.labels.") {
+            let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
+            annotations.and_then(|annotations| annotations.labels.get(name))
         } else {
-            (engine.map(|e| &e.labels), strip_key_prefix("engine.labels.")?)
+            let name = strip_prefix_ignoring_case(&self.key, "engine.labels.")?;
+            let engine =
+                node.description.as_ref().and_then(|description| description.engine.as_ref());
+            engine.and_then(|engine| engine.labels.get(name))
         };
-        Some(labels.and_then(|l| l.get(name)).map_or("", String::as_str))
+        Some(value.map_or("", String::as_str))
     }
 
     /// Matches `addr` against the value, which must be an IP address or a subnet. Any other value never matches.
@@ -202,6 +211,7 @@ impl Constraint {
             .ok()
             .or_else(|| addr.parse::<std::net::SocketAddr>().ok().map(|socket| socket.ip()));
         let Some(actual) = ip else { return false };
+
         let inside = if let Ok(expected) = self.value.parse::<IpAddr>() {
             expected == actual
         } else if let Ok(net) = self.value.parse::<IpNet>() {
@@ -215,12 +225,15 @@ impl Constraint {
 
 /// Returns whether `key` is a valid node attribute or label key.
 fn is_valid_key(key: &str) -> bool {
-    let is_label = |prefix: &&str| {
-        key.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
-            && key.len() > prefix.len()
-    };
-    NODE_ATTRIBUTE_KEYS.iter().any(|candidate| candidate.eq_ignore_ascii_case(key))
-        || LABEL_PREFIXES.iter().any(is_label)
+    let is_attribute =
+        NODE_ATTRIBUTE_KEYS.iter().any(|candidate| candidate.eq_ignore_ascii_case(key));
+    let label = LABEL_PREFIXES.iter().find_map(|prefix| strip_prefix_ignoring_case(key, prefix));
+    is_attribute || label.is_some_and(|name| !name.is_empty())
+}
+
+fn strip_prefix_ignoring_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    start.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
 /// Suggests a replacement for an unknown key: a node attribute with the same last component, or else a node label.
@@ -235,13 +248,15 @@ fn suggest_key(key: &str) -> String {
         "address" | "addr" => "ip",
         other => other,
     };
+
     if let Some(candidate) = NODE_ATTRIBUTE_KEYS
         .iter()
         .find(|candidate| candidate.rsplit('.').next() == Some(last_component))
     {
         return (*candidate).to_owned();
     }
-    // Label names are case-sensitive.
+
+    // Label names are case-sensitive, so the name is taken from the original key.
     let label = key.get(key.len() - unprefixed.len()..).unwrap_or(key);
     let label = ["labels.", "label."].iter().find_map(|p| label.strip_prefix(p)).unwrap_or(label);
     format!("node.labels.{}", if matches!(label, "labels" | "label") { "KEY" } else { label })
@@ -249,8 +264,9 @@ fn suggest_key(key: &str) -> String {
 
 /// Returns whether `text` is a valid spread descriptor: a node label or an engine label.
 pub fn is_spread_descriptor(text: &str) -> bool {
-    let label = |prefix| text.strip_prefix(prefix).is_some_and(|name: &str| !name.is_empty());
-    label("node.labels.") || label("engine.labels.")
+    LABEL_PREFIXES
+        .iter()
+        .any(|prefix| text.strip_prefix(prefix).is_some_and(|name| !name.is_empty()))
 }
 
 /// Converts a kernel architecture name to its Go (`GOARCH`) equivalent.

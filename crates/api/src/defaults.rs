@@ -49,18 +49,22 @@ impl ServiceSpec {
         {
             job.max_concurrent = job.total_completions;
         }
+
         if let Some(task) = &mut self.task {
             fill_task_defaults(task, is_job);
         }
         if let Some(canary) = &mut self.canary {
             canary.fill_defaults();
         }
-        let order = self.default_update_order().into();
+
         // Jobs have no rolling updates; changing a job starts a new run.
-        for config in [&mut self.update, &mut self.rollback].into_iter().filter(|_| !is_job) {
-            let parallelism = UPDATE_PARALLELISM;
+        if is_job {
+            return;
+        }
+        let order = self.default_update_order().into();
+        for config in [&mut self.update, &mut self.rollback] {
             let config = config.get_or_insert_with(|| UpdateConfig {
-                parallelism,
+                parallelism: UPDATE_PARALLELISM,
                 order,
                 ..Default::default()
             });
@@ -74,13 +78,17 @@ impl ServiceSpec {
     pub fn omit_defaults(&mut self) {
         let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
         defaults.fill_defaults();
+
         // Docker clients assume stop-first if the config is absent.
         if self.default_update_order() == UpdateOrder::StopFirst {
             self.update.take_if(|update| defaults.update.as_ref() == Some(update));
             self.rollback.take_if(|rollback| defaults.rollback.as_ref() == Some(rollback));
         }
+
         let is_job = self.is_job();
-        self.task.iter_mut().for_each(|task| task.omit_defaults(is_job));
+        if let Some(task) = &mut self.task {
+            task.omit_defaults(is_job);
+        }
     }
 }
 
@@ -90,6 +98,7 @@ impl TaskSpec {
         let container = Some(ContainerSpec::default());
         let mut defaults = TaskSpec { container, ..TaskSpec::default() };
         fill_task_defaults(&mut defaults, is_job);
+
         self.restart.take_if(|restart| defaults.restart.as_ref() == Some(restart));
         if let (Some(container), Some(defaults)) = (&mut self.container, defaults.container) {
             let grace = &mut container.stop_grace_period;
@@ -102,10 +111,12 @@ fn fill_task_defaults(task: &mut TaskSpec, is_job: bool) {
     let restart = task.restart.get_or_insert_default();
     restart.delay.get_or_insert_with(|| to_proto(RESTART_DELAY));
     restart.window.get_or_insert_default();
+
     // A job task that succeeded must not be restarted.
     if is_job && restart.condition() == RestartCondition::Any {
         restart.set_condition(RestartCondition::OnFailure);
     }
+
     if let Some(container) = &mut task.container {
         fill_container_defaults(container);
     }
@@ -126,12 +137,12 @@ fn fill_container_defaults(container: &mut ContainerSpec) {
 
 fn fill_file_defaults(file: &mut Option<FileTarget>, default_name: String) {
     let file = file.get_or_insert_with(|| FileTarget { mode: FILE_MODE, ..FileTarget::default() });
-    let root = "0".to_owned();
-    for (field, default) in
-        [(&mut file.name, default_name), (&mut file.uid, root.clone()), (&mut file.gid, root)]
-    {
-        if field.is_empty() {
-            *field = default;
+    if file.name.is_empty() {
+        file.name = default_name;
+    }
+    for owner in [&mut file.uid, &mut file.gid] {
+        if owner.is_empty() {
+            *owner = "0".to_owned();
         }
     }
 }

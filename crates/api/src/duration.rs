@@ -9,6 +9,11 @@ use std::time::Duration;
 )]
 pub struct DurationError(String);
 
+/// Error returned for an invalid duration where days are allowed too.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}, or 30d")]
+pub struct DurationWithDaysError(DurationError);
+
 const NANOS_PER_UNIT: [(&str, f64); 8] = [
     ("ns", 1.0),
     ("us", 1e3),
@@ -33,19 +38,23 @@ pub fn parse_nanos(text: &str) -> Result<i64, DurationError> {
     if remaining.is_empty() {
         return Err(error());
     }
+
     let mut total = 0.0;
     while !remaining.is_empty() {
         let number_len =
             remaining.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(error)?;
         let number: f64 = remaining[..number_len].parse().map_err(|_| error())?;
         remaining = &remaining[number_len..];
+
         let end =
             remaining.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(remaining.len());
         let (_, scale) =
             NANOS_PER_UNIT.iter().find(|(unit, _)| *unit == &remaining[..end]).ok_or_else(error)?;
+
         total += number * scale;
         remaining = &remaining[end..];
     }
+
     // Go rejects durations that overflow an `i64`; 2^63 is about 9.22e18.
     if total >= 9.2e18 {
         return Err(error());
@@ -60,10 +69,10 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Like [`parse`], but also accepts a number of days such as `30d`.
-pub fn parse_with_days(text: &str) -> Result<Duration, String> {
+pub fn parse_with_days(text: &str) -> Result<Duration, DurationWithDaysError> {
     match text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok()) {
         Some(days) => Ok(Duration::from_secs(24 * 3600) * days),
-        None => parse(text).map_err(|error| format!("{error}, or 30d")),
+        None => parse(text).map_err(DurationWithDaysError),
     }
 }
 
@@ -82,6 +91,7 @@ pub fn format(duration: Duration) -> String {
     if nanos < 1_000_000_000 {
         return format!("{}ms", format_decimal(nanos, 1_000_000));
     }
+
     let minutes = nanos / 60_000_000_000;
     let seconds = format_decimal(nanos % 60_000_000_000, 1_000_000_000);
     match (minutes / 60, minutes % 60) {

@@ -59,34 +59,37 @@ impl EnvTarget {
 
     /// Rejects a name that shells and env files cannot represent.
     pub fn check_name(&self) -> Result<(), EnvSecretError> {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-        match self.name.starts_with(|c: char| !c.is_ascii_digit())
-            && self.name.chars().all(is_allowed)
-        {
-            true => Ok(()),
-            false => Err(EnvSecretError::Name(self.name.clone())),
+        let is_valid = self.name.starts_with(|c: char| !c.is_ascii_digit())
+            && self.name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
+        if !is_valid {
+            return Err(EnvSecretError::Name(self.name.clone()));
         }
+        Ok(())
     }
 }
 
 impl SecretReference {
     /// Replaces a file target that stands for a variable with that variable. See [`EnvTarget::to_file_name`].
     pub fn decode_env_target(&mut self) {
-        let Some(file) = self.file.as_ref().filter(|_| self.env.is_none()) else { return };
-        let schemes = [(ENV_SCHEME, false), (DOTENV_SCHEME, true)];
-        self.env = schemes.into_iter().find_map(|(scheme, from_dotenv)| {
-            Some(EnvTarget { name: file.name.strip_prefix(scheme)?.to_owned(), from_dotenv })
-        });
-        if self.env.is_some() {
-            self.file = None;
-        }
+        let (Some(file), None) = (&self.file, &self.env) else { return };
+        let (name, from_dotenv) = if let Some(name) = file.name.strip_prefix(ENV_SCHEME) {
+            (name, false)
+        } else if let Some(name) = file.name.strip_prefix(DOTENV_SCHEME) {
+            (name, true)
+        } else {
+            return;
+        };
+
+        self.env = Some(EnvTarget { name: name.to_owned(), from_dotenv });
+        self.file = None;
     }
 
     /// Returns the file target, or the one that stands for the variable.
     pub fn encoded_target(&self) -> Option<FileTarget> {
-        let encode =
-            |env: &EnvTarget| FileTarget { name: env.to_file_name(), ..Default::default() };
-        self.env.as_ref().map(encode).or_else(|| self.file.clone())
+        match &self.env {
+            Some(env) => Some(FileTarget { name: env.to_file_name(), ..Default::default() }),
+            None => self.file.clone(),
+        }
     }
 }
 
@@ -118,8 +121,11 @@ pub fn resolve<'a>(
     container: &'a ContainerSpec,
     data: impl Fn(&SecretReference) -> Option<&'a [u8]>,
 ) -> Result<Vec<(&'a str, &'a str)>, EnvSecretError> {
+    // Many variables may come from one dotenv secret, which is parsed only once.
     let mut dotenv_files: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
-    let (mut variables, mut total) = (Vec::new(), 0);
+    let mut variables = Vec::new();
+    let mut total = 0;
+
     for (secret, target) in references(container) {
         let value = if target.from_dotenv {
             let id = secret.secret_id.as_str();
@@ -135,6 +141,7 @@ pub fn resolve<'a>(
         } else {
             to_text(secret, data(secret))?
         };
+
         let size = target.name.len() + 1 + value.len();
         total += size;
         if size > MAX_VARIABLE_BYTES {

@@ -28,6 +28,7 @@ impl FirewallBlock {
             FIREWALLD => "firewalld".to_owned(),
             program => format!("{program} chain {}", self.chain),
         };
+
         let effect = if self.forwarding {
             "published ports are unreachable or containers have no external connectivity"
         } else if self.http_proxy {
@@ -78,13 +79,14 @@ impl FirewallBlock {
 
     fn port_commands(&self) -> Vec<String> {
         let Self { program, chain, .. } = self;
-        let command = |(port, protocol): (u32, &str)| match program.as_str() {
-            UFW => format!("ufw allow {port}/{protocol}"),
-            FIREWALLD => format!("{program} --permanent --add-port={port}/{protocol}"),
-            NFT => format!("nft insert rule {chain} {protocol} dport {port} accept"),
-            _ => format!("{program} -I {chain} -p {protocol} --dport {port} -j ACCEPT"),
-        };
-        self.ports().map(command).collect()
+        self.ports()
+            .map(|(port, protocol)| match program.as_str() {
+                UFW => format!("ufw allow {port}/{protocol}"),
+                FIREWALLD => format!("{program} --permanent --add-port={port}/{protocol}"),
+                NFT => format!("nft insert rule {chain} {protocol} dport {port} accept"),
+                _ => format!("{program} -I {chain} -p {protocol} --dport {port} -j ACCEPT"),
+            })
+            .collect()
     }
 
     fn ports(&self) -> impl Iterator<Item = (u32, &'static str)> {
@@ -114,8 +116,12 @@ impl Node {
 /// Returns the commands that open a TCP port with ufw and with firewalld, for a host whose firewall is unknown.
 pub fn open_port_hint(port: u16) -> String {
     let [ufw, firewalld] = [UFW, FIREWALLD].map(|program| {
-        let (program, tcp_ports) = (program.to_owned(), vec![u32::from(port)]);
-        FirewallBlock { program, tcp_ports, ..FirewallBlock::default() }.command()
+        FirewallBlock {
+            program: program.to_owned(),
+            tcp_ports: vec![u32::from(port)],
+            ..FirewallBlock::default()
+        }
+        .command()
     });
     format!("'{ufw}' or '{firewalld}'")
 }
@@ -125,13 +131,12 @@ pub fn open_port_hint(port: u16) -> String {
 pub fn sanitize(blocks: &mut Vec<FirewallBlock>) {
     blocks.retain(|block| PROGRAMS.contains(&block.program.as_str()));
     blocks.truncate(MAX_ENTRIES);
-    let is_name = |word: &str| {
-        word.starts_with(|c: char| c.is_ascii_alphabetic())
-            && word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
-    };
+
     for block in blocks {
         block.tcp_ports.truncate(MAX_ENTRIES);
         block.udp_ports.truncate(MAX_ENTRIES);
+
+        // nftables identifies a chain by its family, table and name.
         let (words, placeholder) =
             if block.program == NFT { (3, UNKNOWN_CHAIN) } else { (1, "CHAIN") };
         let is_valid = block.chain.len() <= MAX_CHAIN_LEN
@@ -141,6 +146,11 @@ pub fn sanitize(blocks: &mut Vec<FirewallBlock>) {
             block.chain = placeholder.to_owned();
         }
     }
+}
+
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_alphabetic())
+        && word.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
 }
 
 #[cfg(test)]

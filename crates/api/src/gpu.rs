@@ -57,12 +57,15 @@ impl GpuRequest {
         if self.count > 0 && !self.device_ids.is_empty() {
             return Err(GpuError::CountAndIds);
         }
+
         let count = self.device_ids.len().max(self.count as usize);
         if count > MAX_COUNT as usize {
             return Err(GpuError::Count(count.to_string()));
         }
-        let invalid = self.device_ids.iter().find(|id| !host_access::is_cdi_name_part(id));
-        invalid.map_or(Ok(()), |id| Err(GpuError::DeviceId(id.clone())))
+        match self.device_ids.iter().find(|id| !host_access::is_cdi_name_part(id)) {
+            Some(id) => Err(GpuError::DeviceId(id.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Returns the unqualified CDI names of the requested GPUs. As in Docker, a count selects the first GPUs.
@@ -76,17 +79,23 @@ impl GpuRequest {
 
     /// Returns the CDI kinds that can satisfy the request.
     pub fn kinds(&self) -> impl Iterator<Item = &'static str> {
-        let is_allowed = |driver: &str| self.driver.is_empty() || self.driver == driver;
-        DRIVERS.into_iter().filter_map(move |(driver, kind)| is_allowed(driver).then_some(kind))
+        DRIVERS
+            .into_iter()
+            .filter(|(driver, _)| self.driver.is_empty() || self.driver == *driver)
+            .map(|(_, kind)| kind)
     }
 
     /// Returns the qualified names of the requested GPUs, or `None` if some are not among the `available` CDI devices.
     fn resolve(&self, available: &[String]) -> Option<Vec<String>> {
         let names = self.device_names();
-        self.kinds().find_map(|kind| {
-            let qualified = names.iter().map(|name| format!("{kind}={name}"));
-            qualified.map(|name| available.contains(&name).then_some(name)).collect()
-        })
+        for kind in self.kinds() {
+            let qualified: Vec<String> =
+                names.iter().map(|name| format!("{kind}={name}")).collect();
+            if qualified.iter().all(|name| available.contains(name)) {
+                return Some(qualified);
+            }
+        }
+        None
     }
 }
 
@@ -117,6 +126,7 @@ impl HostAccess {
             }
             names.push(device.source.clone());
         }
+
         for request in &self.gpus {
             let gpus = request.resolve(available);
             for name in gpus.ok_or_else(|| MissingDevice(request.to_string()))? {

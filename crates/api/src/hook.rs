@@ -51,10 +51,9 @@ impl Hook {
         if let Some(entry) = self.env.iter().find(|e| e.starts_with('=') || !e.contains('=')) {
             return Err(InvalidHook::Env(entry.clone()));
         }
-        let is_in_range = |timeout: Duration| !timeout.is_zero() && timeout <= MAX_TIMEOUT;
         match self.timeout.map(Duration::try_from) {
             None => Ok(()),
-            Some(Ok(timeout)) if is_in_range(timeout) => Ok(()),
+            Some(Ok(timeout)) if !timeout.is_zero() && timeout <= MAX_TIMEOUT => Ok(()),
             Some(_) => Err(InvalidHook::Timeout),
         }
     }

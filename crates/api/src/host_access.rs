@@ -23,19 +23,18 @@ pub fn is_cdi_device(device: &Device) -> bool {
 
 /// Returns whether both devices have the same target path or CDI name, so that one replaces the other.
 pub fn has_same_target(a: &Device, b: &Device) -> bool {
-    let key = |device: &Device| match device.target.as_str() {
-        "" => device.source.clone(),
-        target => target.to_owned(),
-    };
-    key(a) == key(b)
+    target_or_cdi_name(a) == target_or_cdi_name(b)
+}
+
+fn target_or_cdi_name(device: &Device) -> &str {
+    if is_cdi_device(device) { &device.source } else { &device.target }
 }
 
 /// Returns whether `text` has the form `vendor.com/class=name`.
 pub fn is_cdi_name(text: &str) -> bool {
-    let parts = text.split_once('=').and_then(|(kind, name)| Some((kind.split_once('/')?, name)));
-    parts.is_some_and(|((vendor, class), name)| {
-        [vendor, class, name].into_iter().all(is_cdi_name_part)
-    })
+    let Some((kind, name)) = text.split_once('=') else { return false };
+    let Some((vendor, class)) = kind.split_once('/') else { return false };
+    [vendor, class, name].into_iter().all(is_cdi_name_part)
 }
 
 /// Returns whether `part` is valid as the vendor, class or name of a CDI device.
@@ -46,7 +45,7 @@ pub(crate) fn is_cdi_name_part(part: &str) -> bool {
 }
 
 /// Error returned for an invalid device cgroup rule.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid device cgroup rule {0:?}: expected TYPE MAJOR:MINOR ACCESS, such as c 189:* rwm")]
 pub struct InvalidDeviceRule(String);
 
@@ -65,20 +64,31 @@ pub struct DeviceRule {
 
 /// Parses a device cgroup rule such as `c 7:* rwm`.
 pub fn parse_device_rule(text: &str) -> Result<DeviceRule, InvalidDeviceRule> {
-    let try_parse = || {
-        let mut parts = text.split_whitespace();
-        let (kind, numbers, access) = (parts.next()?, parts.next()?, parts.next()?);
-        let (major, minor) = numbers.split_once(':')?;
-        let parse_number = |text: &str| match text {
-            "*" => Some(None),
-            text => text.parse::<u32>().ok().map(Some),
-        };
-        let kind = kind.chars().next().filter(|k| kind.len() == 1 && "abc".contains(*k))?;
-        let access = Some(access).filter(|a| a.chars().all(|letter| "rwm".contains(letter)))?;
-        let (major, minor) = (parse_number(major)?, parse_number(minor)?);
-        parts.next().is_none().then(|| DeviceRule { kind, major, minor, access: access.into() })
-    };
-    try_parse().ok_or_else(|| InvalidDeviceRule(text.to_owned()))
+    let invalid = || InvalidDeviceRule(text.to_owned());
+    let parts: Vec<&str> = text.split_whitespace().collect();
+    let [kind, numbers, access] = parts[..] else { return Err(invalid()) };
+
+    let Ok(kind @ ('a' | 'b' | 'c')) = kind.parse::<char>() else { return Err(invalid()) };
+    let (major, minor) = numbers.split_once(':').ok_or_else(invalid)?;
+    if !is_access(access) {
+        return Err(invalid());
+    }
+
+    Ok(DeviceRule {
+        kind,
+        major: parse_device_number(major).map_err(|_| invalid())?,
+        minor: parse_device_number(minor).map_err(|_| invalid())?,
+        access: access.into(),
+    })
+}
+
+/// Returns `None` for the wildcard.
+fn parse_device_number(text: &str) -> Result<Option<u32>, std::num::ParseIntError> {
+    if text == "*" { Ok(None) } else { text.parse().map(Some) }
+}
+
+fn is_access(mode: &str) -> bool {
+    !mode.is_empty() && mode.chars().all(|letter| "rwm".contains(letter))
 }
 
 /// Parses `SOURCE[:TARGET[:ACCESS]]` or a CDI device name, like `docker run --device`.
@@ -87,7 +97,7 @@ pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
     if is_cdi_name(text) {
         return Ok(Device { source: text.into(), ..Device::default() });
     }
-    let is_access = |mode: &str| !mode.is_empty() && mode.chars().all(|c| "rwm".contains(c));
+
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, access) = match parts[..] {
         [source] => (source, source, "rwm"),
@@ -96,6 +106,7 @@ pub fn parse_device(text: &str) -> Result<Device, InvalidDevice> {
         [source, target, access] if is_access(access) => (source, target, access),
         _ => return Err(invalid()),
     };
+
     if ![source, target].iter().all(|path| path.starts_with("/dev/")) {
         return Err(invalid());
     }

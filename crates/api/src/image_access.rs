@@ -45,6 +45,7 @@ impl ImagePolicy<'_> {
             }
             _ => image.familiar_name(),
         };
+
         client.images.iter().any(|pattern| match pattern.strip_suffix('*') {
             Some(prefix) => name.starts_with(prefix),
             None => name == *pattern,
@@ -57,19 +58,23 @@ impl ImagePolicy<'_> {
         if !is_hub && !self.is_in_cluster_registry(image) {
             return false;
         }
+
         let name = if is_hub { image.familiar_name() } else { image.repository.clone() };
-        let owns_repository = |stack: &&str| {
-            let rest = name.strip_prefix(*stack).filter(|_| !stack.is_empty());
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(SEPARATORS))
-        };
+
+        // If the stacks `shop` and `shop-eu` exist, `shop-eu-web` belongs to the longer name.
         let stacks = self.stacks.iter().copied().chain(client.stacks.iter().map(String::as_str));
-        match stacks.filter(owns_repository).max_by_key(|stack| stack.len()) {
+        match stacks.filter(|stack| owns_repository(stack, &name)).max_by_key(|stack| stack.len()) {
             Some(owner) => client.may_change(owner),
             // No known stack owns the name. Docker Hub names without a separator are shared, but a name with one may
             // belong to a stack that is not currently deployed.
             None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
         }
     }
+}
+
+fn owns_repository(stack: &str, repository: &str) -> bool {
+    let Some(rest) = repository.strip_prefix(stack) else { return false };
+    !stack.is_empty() && (rest.is_empty() || rest.starts_with(SEPARATORS))
 }
 
 /// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by `*`.

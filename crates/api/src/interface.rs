@@ -21,14 +21,22 @@ pub enum InterfaceError {
 
 /// Parses a unicast MAC address whose bytes are separated by colons or hyphens.
 pub fn parse_mac(text: &str) -> Result<[u8; 6], InterfaceError> {
-    let byte = |part: &str| {
-        let is_hex = part.len() == 2 && part.bytes().all(|digit| digit.is_ascii_hexdigit());
-        u8::from_str_radix(part, 16).ok().filter(|_| is_hex)
-    };
-    let bytes: Option<Vec<u8>> = text.split([':', '-']).map(byte).collect();
-    let mac = bytes.and_then(|bytes| <[u8; 6]>::try_from(bytes).ok());
-    let unicast = mac.filter(|mac| mac[0] & 1 == 0 && *mac != [0; 6]);
-    unicast.ok_or_else(|| InterfaceError::MacAddress(text.to_owned()))
+    let invalid = || InterfaceError::MacAddress(text.to_owned());
+    let bytes: Option<Vec<u8>> = text.split([':', '-']).map(parse_hex_byte).collect();
+    let mac: [u8; 6] = bytes.ok_or_else(invalid)?.try_into().map_err(|_| invalid())?;
+
+    let is_multicast = mac[0] & 1 == 1;
+    if is_multicast || mac == [0; 6] {
+        return Err(invalid());
+    }
+    Ok(mac)
+}
+
+fn parse_hex_byte(text: &str) -> Option<u8> {
+    if text.len() != 2 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    u8::from_str_radix(text, 16).ok()
 }
 
 impl InterfaceConfig {

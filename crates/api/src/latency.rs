@@ -35,12 +35,15 @@ pub fn upper_bound(index: usize) -> Option<Duration> {
 pub fn quantile(counts: &[u64], q: f64) -> Option<Duration> {
     let total = counts.iter().fold(0, |sum: u64, count| sum.saturating_add(*count));
     let rank = ((total as f64 * q).ceil() as u64).min(total).max(1);
+
     let mut seen: u64 = 0;
-    let index = counts.iter().position(|count| {
+    for (index, count) in counts.iter().enumerate() {
         seen = seen.saturating_add(*count);
-        seen >= rank
-    })?;
-    upper_bound(index.min(BOUNDS.len() - 1))
+        if seen >= rank {
+            return upper_bound(index.min(BOUNDS.len() - 1));
+        }
+    }
+    None
 }
 
 #[cfg(test)]

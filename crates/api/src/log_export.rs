@@ -14,7 +14,9 @@ const LOGS_PATH: &str = "/v1/logs";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogExportError {
     #[error("invalid log export endpoint: {0}")]
-    Endpoint(&'static str),
+    Endpoint(NotHttpUrl),
+    #[error("invalid log export endpoint: pass credentials and parameters as headers")]
+    EndpointParameters,
     #[error("invalid log export header {0:?}")]
     Header(String),
     #[error("the value of the log export header {0} must be specified again")]
@@ -25,17 +27,24 @@ pub enum LogExportError {
     TooLarge,
 }
 
+/// Error returned for a URL that is not an HTTP URL. It omits the URL, which may have credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected an http:// or https:// URL")]
+pub struct NotHttpUrl;
+
 /// Returns whether `pem` is empty or contains certificates and no private key, which clients would be able to read.
 pub fn is_optional_ca_bundle(pem: &str) -> bool {
     pem.is_empty() || (pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY"))
 }
 
-/// Validates an HTTP URL. The error does not contain the URL, which may have credentials.
-pub fn http_url(text: &str) -> Result<String, &'static str> {
+/// Validates an HTTP URL.
+pub fn http_url(text: &str) -> Result<String, NotHttpUrl> {
     let rest = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
-    let is_valid = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'))
-        && !text.contains(char::is_whitespace);
-    is_valid.then(|| text.to_owned()).ok_or("expected an http:// or https:// URL")
+    let has_host = rest.is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/'));
+    if !has_host || text.contains(char::is_whitespace) {
+        return Err(NotHttpUrl);
+    }
+    Ok(text.to_owned())
 }
 
 impl LogExport {
@@ -44,10 +53,12 @@ impl LogExport {
         if prost::Message::encoded_len(self) > MAX_SIZE {
             return Err(LogExportError::TooLarge);
         }
+
         http_url(&self.endpoint).map_err(LogExportError::Endpoint)?;
         if self.endpoint.contains(['@', '?', '#']) {
-            return Err(LogExportError::Endpoint("pass credentials and parameters as headers"));
+            return Err(LogExportError::EndpointParameters);
         }
+
         for (name, value) in &self.headers {
             if HeaderName::try_from(name).is_err() || HeaderValue::try_from(value).is_err() {
                 return Err(LogExportError::Header(name.clone()));
@@ -56,7 +67,11 @@ impl LogExport {
                 return Err(LogExportError::Redacted(name.clone()));
             }
         }
-        is_optional_ca_bundle(&self.ca_pem).then_some(()).ok_or(LogExportError::Certificate)
+
+        if !is_optional_ca_bundle(&self.ca_pem) {
+            return Err(LogExportError::Certificate);
+        }
+        Ok(())
     }
 
     /// Returns the URL that receives the logs.

@@ -3,25 +3,25 @@
 use std::cmp::Ordering;
 
 /// Compares two strings, treating sequences of digits as numbers.
-pub fn natural_cmp(a: &str, b: &str) -> Ordering {
-    let (mut a, mut b) = (a, b);
-    loop {
-        let (Some(x), Some(y)) = (a.chars().next(), b.chars().next()) else {
-            return a.len().cmp(&b.len());
-        };
-        if x.is_ascii_digit() && y.is_ascii_digit() {
-            let (left, rest_a) = split_digits(a);
-            let (right, rest_b) = split_digits(b);
-            match cmp_numeric(left, right) {
-                Ordering::Equal => (a, b) = (rest_a, rest_b),
-                ordering => return ordering,
+pub fn natural_cmp(mut a: &str, mut b: &str) -> Ordering {
+    while let (Some(first_a), Some(first_b)) = (a.chars().next(), b.chars().next()) {
+        if first_a.is_ascii_digit() && first_b.is_ascii_digit() {
+            let (number_a, rest_a) = split_digits(a);
+            let (number_b, rest_b) = split_digits(b);
+            let ordering = numeric_key(number_a).cmp(&numeric_key(number_b));
+            if ordering.is_ne() {
+                return ordering;
             }
-        } else if x == y {
-            (a, b) = (&a[x.len_utf8()..], &b[y.len_utf8()..]);
+            a = rest_a;
+            b = rest_b;
+        } else if first_a == first_b {
+            a = &a[first_a.len_utf8()..];
+            b = &b[first_b.len_utf8()..];
         } else {
-            return x.cmp(&y);
+            return first_a.cmp(&first_b);
         }
     }
+    a.len().cmp(&b.len())
 }
 
 fn split_digits(text: &str) -> (&str, &str) {
@@ -29,10 +29,11 @@ fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-fn cmp_numeric(a: &str, b: &str) -> Ordering {
-    let (x, y) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
-    // Without leading zeros, the longer number is larger. Equal numbers are ordered by their count of leading zeros.
-    (x.len(), x, a.len()).cmp(&(y.len(), y, b.len()))
+/// Returns a key that orders numbers of any length. Without leading zeros, the longer number is
+/// larger. Equal numbers are ordered by their count of leading zeros.
+fn numeric_key(digits: &str) -> (usize, &str, usize) {
+    let significant = digits.trim_start_matches('0');
+    (significant.len(), significant, digits.len())
 }
 
 #[cfg(test)]

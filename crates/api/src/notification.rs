@@ -3,7 +3,7 @@
 use http::Uri;
 
 use crate::generated::{EventType, Notification, NotificationFormat, WebhookEndpoint};
-use crate::log_export::http_url;
+use crate::log_export::{NotHttpUrl, http_url};
 
 /// Maximum total size of an endpoint in bytes.
 const MAX_ENDPOINT_SIZE: usize = 32 << 10;
@@ -63,7 +63,9 @@ impl Notification {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EndpointError {
     #[error("invalid webhook URL: {0}")]
-    Url(&'static str),
+    Url(NotHttpUrl),
+    #[error("invalid webhook URL: malformed URL")]
+    MalformedUrl,
     #[error("the webhook CA must be a PEM certificate without a private key")]
     Certificate,
     #[error("the webhook settings exceed {MAX_ENDPOINT_SIZE} bytes")]
@@ -80,9 +82,11 @@ impl WebhookEndpoint {
         if !crate::log_export::is_optional_ca_bundle(&self.ca_pem) {
             return Err(EndpointError::Certificate);
         }
-        let uri: Uri = self.url.parse().map_err(|_| EndpointError::Url("malformed URL"))?;
+
+        let uri: Uri = self.url.parse().map_err(|_| EndpointError::MalformedUrl)?;
+        let scheme = uri.scheme_str().unwrap_or_default();
+        let host = uri.host().unwrap_or_default();
         let port = uri.port().map(|port| format!(":{port}")).unwrap_or_default();
-        let (scheme, host) = (uri.scheme_str().unwrap_or_default(), uri.host().unwrap_or_default());
         Ok(format!("{scheme}://{host}{port}"))
     }
 }

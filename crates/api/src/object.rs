@@ -71,12 +71,15 @@ macro_rules! impl_stored {
             fn id(&self) -> &str {
                 &self.id
             }
+
             fn meta(&self) -> Option<&Meta> {
                 self.meta.as_ref()
             }
+
             fn meta_mut(&mut self) -> &mut Option<Meta> {
                 &mut self.meta
             }
+
             fn name(&self) -> &str {
                 if self.is_pending_delete() {
                     return "";
@@ -84,23 +87,28 @@ macro_rules! impl_stored {
                 let annotations: fn(&Self) -> Option<&Annotations> = $annotations;
                 annotation_name(annotations(self))
             }
+
             fn is_pending_delete(&self) -> bool {
                 let pending: fn(&Self) -> bool = $pending;
                 pending(self)
             }
+
             fn labels(&self) -> Option<&std::collections::BTreeMap<String, String>> {
                 let annotations: fn(&Self) -> Option<&Annotations> = $annotations;
                 annotations(self).map(|a| &a.labels)
             }
+
             fn into_object(self) -> Object {
                 Object { object: Some(object::Object::$variant(Box::new(self))) }
             }
+
             fn from_object(object: &Object) -> Option<&Self> {
                 match &object.object {
                     Some(object::Object::$variant(inner)) => Some(inner),
                     _ => None,
                 }
             }
+
             fn from_object_mut(object: &mut Object) -> Option<&mut Self> {
                 match &mut object.object {
                     Some(object::Object::$variant(inner)) => Some(inner),

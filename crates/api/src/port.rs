@@ -66,10 +66,7 @@ pub fn parse(text: &str) -> Result<Vec<PortConfig>, PortError> {
 pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = parse_protocol(protocol)?;
-    let (published, target) = match ports.rsplit_once(':') {
-        Some((published, target)) => (published, target),
-        None => ("", ports),
-    };
+    let (published, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (address, published) = published.rsplit_once(':').unwrap_or(("", published));
     let host_ip = match address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         Some(v6) => parse_host_ip(v6)?,
@@ -78,30 +75,31 @@ pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
         None if address.contains(':') => return Err(PortError::HostIp(address.to_owned())),
         None => parse_host_ip(address)?,
     };
-    let published = Some(published).filter(|p| !p.is_empty());
-    let target = parse_range(target)?;
-    let published = published.map(parse_range).transpose()?;
-    let max_span = published.into_iter().chain([target]).map(|(first, last)| last - first).max();
-    if usize::from(max_span.unwrap_or(0)) >= MAX_PORTS_PER_SERVICE {
+
+    let targets = parse_range(target)?;
+    let published = if published.is_empty() { None } else { Some(parse_range(published)?) };
+    let published_count = published.as_ref().map_or(0, ExactSizeIterator::len);
+    if targets.len().max(published_count) > MAX_PORTS_PER_SERVICE {
         return Err(PortError::TooMany(text.to_owned()));
     }
-    let port = |published: u16, target: u16| PortConfig {
+
+    // Pairs of a published port and a target. A published port of 0 is allocated dynamically.
+    let pairs: Vec<(u16, u16)> = match published {
+        None => targets.map(|target| (0, target)).collect(),
+        Some(published) if published.len() == targets.len() => published.zip(targets).collect(),
+        Some(published) if targets.len() == 1 => {
+            published.map(|port| (port, *targets.start())).collect()
+        }
+        Some(_) => return Err(PortError::RangeMismatch(text.to_owned())),
+    };
+    let ports = pairs.into_iter().map(|(published, target)| PortConfig {
         protocol: protocol.into(),
         target: target.into(),
         published: published.into(),
         host_ip: host_ip.clone(),
         ..PortConfig::default()
-    };
-    match published {
-        None => Ok((target.0..=target.1).map(|t| port(0, t)).collect()),
-        Some(range) if range.1 - range.0 == target.1 - target.0 => {
-            Ok((range.0..=range.1).zip(target.0..=target.1).map(|(p, t)| port(p, t)).collect())
-        }
-        Some(range) if target.0 == target.1 => {
-            Ok((range.0..=range.1).map(|p| port(p, target.0)).collect())
-        }
-        Some(_) => Err(PortError::RangeMismatch(text.to_owned())),
-    }
+    });
+    Ok(ports.collect())
 }
 
 /// Parses the long syntax:
@@ -124,6 +122,7 @@ pub fn parse_long(text: &str) -> Result<PortConfig, PortError> {
             _ => return Err(PortError::Field(key.to_owned())),
         }
     }
+
     if port.target == 0 {
         return Err(PortError::NoTarget(text.to_owned()));
     }
@@ -132,11 +131,11 @@ pub fn parse_long(text: &str) -> Result<PortConfig, PortError> {
 
 /// Parses the `published` field of a stack file, which may be a range such as `8080-8081`.
 pub fn parse_published(text: &str) -> Result<RangeInclusive<u16>, PortError> {
-    let (first, last) = parse_range(text).map_err(|_| PortError::Number(text.to_owned()))?;
-    if usize::from(last - first) >= MAX_PORTS_PER_SERVICE {
+    let range = parse_range(text).map_err(|_| PortError::Number(text.to_owned()))?;
+    if range.len() > MAX_PORTS_PER_SERVICE {
         return Err(PortError::TooMany(text.to_owned()));
     }
-    Ok(first..=last)
+    Ok(range)
 }
 
 /// Validates a port name, which is used as a DNS label with a leading underscore.
@@ -168,14 +167,11 @@ impl PortConfig {
 /// Returns whether `port` is the dynamic allocation for `requested`.
 pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
     port.published != 0
-        && (&port.name, port.protocol, port.target, port.mode, &port.host_ip)
-            == (
-                &requested.name,
-                requested.protocol,
-                requested.target,
-                requested.mode,
-                &requested.host_ip,
-            )
+        && port.name == requested.name
+        && port.protocol == requested.protocol
+        && port.target == requested.target
+        && port.mode == requested.mode
+        && port.host_ip == requested.host_ip
 }
 
 /// Returns whether two ports conflict on a single host: they have the same number and protocol and share an address. An
@@ -237,10 +233,13 @@ fn parse_port(text: &str) -> Result<u16, PortError> {
     }
 }
 
-fn parse_range(text: &str) -> Result<(u16, u16), PortError> {
+fn parse_range(text: &str) -> Result<RangeInclusive<u16>, PortError> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (parse_port(first)?, parse_port(last)?);
-    if first <= last { Ok((first, last)) } else { Err(PortError::Number(text.to_owned())) }
+    let range = parse_port(first)?..=parse_port(last)?;
+    if range.is_empty() {
+        return Err(PortError::Number(text.to_owned()));
+    }
+    Ok(range)
 }
 
 #[cfg(test)]

@@ -25,8 +25,14 @@ pub enum PrivilegesError {
     NoValue(String),
     #[error("failed to read seccomp profile {path}: {source}")]
     Unreadable { path: String, source: io::Error },
+    #[error(
+        "seccomp profile: size of {0} bytes exceeds the maximum of {MAX_SECCOMP_PROFILE_BYTES}"
+    )]
+    ProfileTooLarge(u64),
     #[error("seccomp profile: {0}")]
-    InvalidProfile(String),
+    ProfileSyntax(serde_json::Error),
+    #[error("seccomp profile: defaultAction is missing: expected a profile in Docker's format")]
+    NoDefaultAction,
     #[error(
         "invalid AppArmor profile {0:?}: expected a name of 1 to 255 bytes without control \
          characters"
@@ -50,6 +56,7 @@ impl Privileges {
             None | Some("") => Err(PrivilegesError::NoValue(name.to_owned())),
             Some(value) => Ok(value),
         };
+
         match name {
             "no-new-privileges" => self.no_new_privileges = parse_bool_option(value)?,
             "seccomp" => self.seccomp = parse_seccomp(required_value()?, read_profile)?,
@@ -65,17 +72,19 @@ impl Privileges {
     /// Performs the validation that does not depend on the node.
     pub fn check(&self) -> Result<(), PrivilegesError> {
         if let Some(seccomp) = &self.seccomp {
-            check_seccomp(seccomp).map_err(PrivilegesError::InvalidProfile)?;
+            check_seccomp(seccomp)?;
         }
-        match &self.apparmor {
-            Some(options) if options.mode() == AppArmorMode::Profile => {
-                let name = &options.profile;
-                let is_valid = (1..=MAX_PROFILE_NAME_LEN).contains(&name.len())
-                    && !name.contains(char::is_control);
-                if is_valid { Ok(()) } else { Err(PrivilegesError::InvalidName(name.clone())) }
+
+        if let Some(options) = &self.apparmor
+            && options.mode() == AppArmorMode::Profile
+        {
+            let name = &options.profile;
+            if !(1..=MAX_PROFILE_NAME_LEN).contains(&name.len()) || name.contains(char::is_control)
+            {
+                return Err(PrivilegesError::InvalidName(name.clone()));
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 }
 
@@ -83,10 +92,10 @@ fn parse_bool_option(value: Option<&str>) -> Result<bool, PrivilegesError> {
     match value {
         None | Some("true") => Ok(true),
         Some("false") => Ok(false),
-        Some(other) => {
-            let (option, value) = ("no-new-privileges", other.to_owned());
-            Err(PrivilegesError::NotBoolean { option, value })
-        }
+        Some(other) => Err(PrivilegesError::NotBoolean {
+            option: "no-new-privileges",
+            value: other.to_owned(),
+        }),
     }
 }
 
@@ -94,13 +103,15 @@ fn parse_seccomp(
     value: &str,
     read_profile: impl FnOnce(&str) -> io::Result<String>,
 ) -> Result<Option<SeccompOptions>, PrivilegesError> {
-    let mode = SeccompMode::Unconfined.into();
     match value {
         "builtin" | "default" => Ok(None),
-        "unconfined" => Ok(Some(SeccompOptions { mode, profile: String::new() })),
+        "unconfined" => Ok(Some(SeccompOptions {
+            mode: SeccompMode::Unconfined.into(),
+            profile: String::new(),
+        })),
         path => {
-            let unreadable = |source| PrivilegesError::Unreadable { path: path.to_owned(), source };
-            let profile = read_profile(path).map_err(unreadable)?;
+            let profile = read_profile(path)
+                .map_err(|source| PrivilegesError::Unreadable { path: path.to_owned(), source })?;
             Ok(Some(SeccompOptions { mode: SeccompMode::Custom.into(), profile }))
         }
     }
@@ -120,21 +131,20 @@ fn parse_app_armor(value: &str) -> Option<AppArmorOptions> {
     }
 }
 
-fn check_seccomp(options: &SeccompOptions) -> Result<(), String> {
+fn check_seccomp(options: &SeccompOptions) -> Result<(), PrivilegesError> {
     if options.mode() != SeccompMode::Custom {
         return Ok(());
     }
     let size = options.profile.len() as u64;
     if size > MAX_SECCOMP_PROFILE_BYTES {
-        return Err(format!(
-            "size of {size} bytes exceeds the maximum of {MAX_SECCOMP_PROFILE_BYTES}"
-        ));
+        return Err(PrivilegesError::ProfileTooLarge(size));
     }
+
     let profile: serde_json::Value =
-        serde_json::from_str(&options.profile).map_err(|error| error.to_string())?;
+        serde_json::from_str(&options.profile).map_err(PrivilegesError::ProfileSyntax)?;
     match profile.get("defaultAction").and_then(serde_json::Value::as_str) {
         Some(_) => Ok(()),
-        None => Err("defaultAction is missing: expected a profile in Docker's format".to_owned()),
+        None => Err(PrivilegesError::NoDefaultAction),
     }
 }
 

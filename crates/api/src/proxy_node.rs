@@ -6,16 +6,17 @@ use crate::{HttpSettings, Node};
 impl HttpSettings {
     /// Returns whether `node` runs the proxy while a route exists. An invalid constraint selects no node.
     pub fn selects(&self, node: &Node) -> bool {
-        let matches = |text: &String| Constraint::parse(text).is_ok_and(|c| c.matches(node));
-        self.constraints.iter().all(matches)
+        self.constraints
+            .iter()
+            .all(|text| Constraint::parse(text).is_ok_and(|constraint| constraint.matches(node)))
     }
 }
 
 impl Node {
     /// Returns why the proxy of a ready node does not serve all of its ports.
     pub fn http_proxy_error(&self) -> Option<&str> {
-        let description = self.description.as_ref().filter(|_| self.is_ready())?;
-        Some(description.http_proxy_error.as_str()).filter(|error| !error.is_empty())
+        let error = &self.description.as_ref()?.http_proxy_error;
+        (self.is_ready() && !error.is_empty()).then_some(error)
     }
 }
 

@@ -78,13 +78,17 @@ impl Service {
 impl ServiceSpec {
     /// Returns the update order to use if none is specified. With start-first, a single replica loses no request.
     pub fn default_update_order(&self) -> UpdateOrder {
-        let mut interfaces = self.networks().iter().filter_map(|n| n.interface.as_ref());
+        let mut interfaces =
+            self.networks().iter().filter_map(|network| network.interface.as_ref());
         let has_mac_address = interfaces.any(|interface| !interface.mac_address.is_empty());
         let access = self.container().and_then(|container| container.host_access.as_ref());
-        let is_exclusive = has_mac_address || access.is_some_and(|a| !a.devices.is_empty());
-        match !self.routes.is_empty() && self.tasks_may_overlap() && !is_exclusive {
-            true => UpdateOrder::StartFirst,
-            false => UpdateOrder::StopFirst,
+        let has_devices = access.is_some_and(|access| !access.devices.is_empty());
+
+        let may_overlap = self.tasks_may_overlap() && !has_mac_address && !has_devices;
+        if may_overlap && !self.routes.is_empty() {
+            UpdateOrder::StartFirst
+        } else {
+            UpdateOrder::StopFirst
         }
     }
 }
@@ -126,8 +130,8 @@ impl HttpRoute {
     /// Returns whether the route redirects every request, and therefore needs no task.
     pub fn always_redirects(&self) -> bool {
         let mut redirects = self.middleware.iter().flat_map(|middleware| &middleware.redirects);
-        // A request for the location itself is forwarded.
-        redirects.any(|r| r.pattern.is_empty() && !r.location.starts_with('/'))
+        // A redirect to a path of the same host is not applied to a request for that very path.
+        redirects.any(|redirect| redirect.pattern.is_empty() && !redirect.location.starts_with('/'))
     }
 
     /// Returns why the route responds to every request with an error, if it does.

@@ -13,9 +13,12 @@ pub fn truncate_middle(text: &mut String, max: usize) {
     if text.len() <= max {
         return;
     }
+
     let available = max.saturating_sub(ELLIPSIS.len());
-    let head_end = text.floor_char_boundary(available / 3 * 2);
-    let tail_start = text.ceil_char_boundary(text.len() - (available - available / 3 * 2));
+    let head_len = available / 3 * 2;
+    let tail_len = available - head_len;
+    let head_end = text.floor_char_boundary(head_len);
+    let tail_start = text.ceil_char_boundary(text.len() - tail_len);
     *text = format!("{}{ELLIPSIS}{}", &text[..head_end], &text[tail_start..]);
 }
 
@@ -31,6 +34,7 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::with_capacity(text.len());
     for ch in text.chars() {
         if needs_escape(ch) { escaped.extend(ch.escape_default()) } else { escaped.push(ch) }

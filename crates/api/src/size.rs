@@ -11,26 +11,29 @@ const UNIT_PREFIXES: &str = "kmgtp";
 /// Parses a size such as `64m`, `1.5GiB` or `64 MB` into bytes. All units are powers of 1024.
 pub fn parse_ram(text: &str) -> Result<i64, SizeError> {
     let error = || SizeError(text.to_owned());
-    let is_number = |c: char| c.is_ascii_digit() || c == '.' || c == ' ';
-    let number_end = text.rfind(is_number).ok_or_else(error)?;
-    let (number, suffix) = (&text[..=number_end], &text[number_end + 1..]);
+    let number_end =
+        text.rfind(|c: char| c.is_ascii_digit() || c == '.' || c == ' ').ok_or_else(error)?;
+    let (number, suffix) = text.split_at(number_end + 1);
+
     // A single space is allowed between the number and the unit.
     let number = number.strip_suffix(' ').unwrap_or(number);
     let number: f64 = number.parse().map_err(|_| error())?;
     if number < 0.0 {
         return Err(error());
     }
+
     let suffix = suffix.to_ascii_lowercase();
+    if suffix.is_empty() || suffix == "b" {
+        return Ok(number as i64);
+    }
+
     let mut chars = suffix.chars();
-    let scale = match chars.next() {
-        None => return Ok(number as i64),
-        Some('b') if suffix.len() == 1 => return Ok(number as i64),
-        Some(unit) => UNIT_PREFIXES.find(unit).ok_or_else(error)?,
-    };
+    let prefix_index =
+        chars.next().and_then(|prefix| UNIT_PREFIXES.find(prefix)).ok_or_else(error)?;
     if !matches!(chars.as_str(), "" | "b" | "ib") {
         return Err(error());
     }
-    Ok((number * 1024f64.powi(scale as i32 + 1)) as i64)
+    Ok((number * 1024f64.powi(prefix_index as i32 + 1)) as i64)
 }
 
 /// Formats a size with binary units and four significant digits, such as `2MiB`.
@@ -56,12 +59,14 @@ fn format_scaled(bytes: u64, base: f64, units: &[&str], digits: usize) -> String
 /// Formats `value` with `digits` significant digits and no trailing zeros, like C's `%.Ng`.
 fn format_significant(value: f64, digits: usize) -> String {
     let exponential = format!("{:.*e}", digits - 1, value);
-    let exponent: i32 = exponential.rsplit('e').next().and_then(|e| e.parse().ok()).unwrap_or(0);
+    let (mantissa, exponent) = exponential.split_once('e').unwrap_or((&exponential, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+
     let precision = digits as i32;
     if exponent >= precision {
-        let mantissa = exponential.split('e').next().unwrap_or("0");
         return format!("{}e+{exponent:02}", trim_zeros(mantissa));
     }
+
     let decimals = usize::try_from(precision - 1 - exponent).unwrap_or(0);
     trim_zeros(&format!("{value:.decimals$}")).to_owned()
 }

@@ -17,6 +17,7 @@ pub fn group<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Slots<'a> {
         let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
         slots.entry((task.slot, node)).or_default().push(task);
     }
+
     for tasks in slots.values_mut() {
         tasks.sort_by_key(|task| (!task.should_run(), Reverse(task.created_index())));
     }

@@ -39,7 +39,10 @@ pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
 /// or `stack` is empty.
 pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
     let (head, tail) = name.split_at_checked(stack.len())?;
-    tail.strip_prefix('_').filter(|_| !stack.is_empty() && head.eq_ignore_ascii_case(stack))
+    if stack.is_empty() || !head.eq_ignore_ascii_case(stack) {
+        return None;
+    }
+    tail.strip_prefix('_')
 }
 
 /// Error for a stack that exceeds [`MAX_STACK_BYTES`].
@@ -56,12 +59,11 @@ pub struct StackTooLarge {
 impl StackSpec {
     /// Rejects a stack that does not fit in one transaction.
     pub fn check_size(&self) -> Result<(), StackTooLarge> {
-        match self.encoded_len() {
-            bytes if bytes > MAX_STACK_BYTES => {
-                Err(StackTooLarge { name: self.name.clone(), bytes })
-            }
-            _ => Ok(()),
+        let bytes = self.encoded_len();
+        if bytes > MAX_STACK_BYTES {
+            return Err(StackTooLarge { name: self.name.clone(), bytes });
         }
+        Ok(())
     }
 
     /// If the spec is too large, replaces the data of its secrets and configs with `sha256(data)`, and returns the specs of
@@ -70,6 +72,7 @@ impl StackSpec {
         if self.check_size().is_ok() {
             return Vec::new();
         }
+
         let mut payloads = Vec::new();
         for (index, (data, digest)) in self.files_mut().enumerate() {
             if !data.is_empty() {
@@ -77,13 +80,18 @@ impl StackSpec {
                 payloads.push((index, std::mem::take(data)));
             }
         }
+
+        // Each upload is a copy of the stripped spec, with as many files put back as fit.
         let mut uploads: Vec<Self> = Vec::new();
         for (index, payload) in payloads {
-            let fits = |upload: &Self| upload.encoded_len() + payload.len() <= MAX_STACK_BYTES;
-            if !uploads.last().is_some_and(fits) {
+            let fits_in_last = uploads
+                .last()
+                .is_some_and(|upload| upload.encoded_len() + payload.len() <= MAX_STACK_BYTES);
+            if !fits_in_last {
                 uploads.push(self.clone());
             }
-            if let Some((data, digest)) = uploads.last_mut().and_then(|u| u.files_mut().nth(index))
+            if let Some(upload) = uploads.last_mut()
+                && let Some((data, digest)) = upload.files_mut().nth(index)
             {
                 *data = payload;
                 digest.clear();
@@ -94,13 +102,16 @@ impl StackSpec {
 
     /// Returns the data and the digest of each secret and config that is not encrypted.
     fn files_mut(&mut self) -> impl Iterator<Item = (&mut Vec<u8>, &mut Vec<u8>)> {
-        let (secrets, configs) = (self.secrets.iter_mut(), self.configs.iter_mut());
-        let secrets = secrets.filter_map(|s| {
+        let secrets = self.secrets.iter_mut().filter_map(|secret| {
             // A version is found by the digest of its plaintext, which the client does not have.
-            let spec = s.spec.as_mut().filter(|spec| spec.sops.is_none())?;
-            Some((&mut spec.data, &mut s.sha256))
+            let spec = secret.spec.as_mut().filter(|spec| spec.sops.is_none())?;
+            Some((&mut spec.data, &mut secret.sha256))
         });
-        secrets.chain(configs.filter_map(|c| Some((&mut c.spec.as_mut()?.data, &mut c.sha256))))
+        let configs = self
+            .configs
+            .iter_mut()
+            .filter_map(|config| Some((&mut config.spec.as_mut()?.data, &mut config.sha256)));
+        secrets.chain(configs)
     }
 }
 

@@ -89,6 +89,7 @@ fn overlapping_setting(spec: &ServiceSpec) -> Option<&'static str> {
     let starts_first = |config: &UpdateConfig| config.order() == UpdateOrder::StartFirst;
     let allows_overlap =
         spec.schedule.iter().any(|schedule| schedule.concurrency() == Concurrency::Allow);
+
     match spec.mode() {
         Mode::Global(_) | Mode::GlobalJob(_) => Some("global mode"),
         _ if spec.autoscale.is_some() => Some("autoscaling"),

@@ -19,8 +19,12 @@ pub fn parse(text: &str, now: SystemTime) -> Option<Timestamp> {
 
 fn parse_unix(text: &str) -> Option<Timestamp> {
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_numeric = fraction.bytes().all(|byte| byte.is_ascii_digit());
-    let nanos = is_numeric.then(|| format!("{fraction:0<9.9}"))?.parse().ok()?;
+    if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+
+    // Pad or truncate the fraction to nine digits.
+    let nanos = format!("{fraction:0<9.9}").parse().ok()?;
     Some(Timestamp { seconds: seconds.parse().ok()?, nanos })
 }
 
@@ -36,8 +40,12 @@ fn parse_date(text: &str) -> Option<Timestamp> {
     let (date, rest) = text.split_at_checked(DATE_LEN)?;
     let has_time = rest.starts_with(['T', 't', ' ']);
     let text = if has_time { text.to_owned() } else { format!("{date}T00:00:00{rest}") };
-    let local = || TimeZone::system().to_timestamp(text.parse::<DateTime>().ok()?).ok();
-    let instant = text.parse::<jiff::Timestamp>().ok().or_else(local)?;
+
+    let instant = match text.parse::<jiff::Timestamp>() {
+        Ok(instant) => instant,
+        // Without an offset, the time is local.
+        Err(_) => TimeZone::system().to_timestamp(text.parse::<DateTime>().ok()?).ok()?,
+    };
     Some(Timestamp { seconds: instant.as_second(), nanos: instant.subsec_nanosecond() })
 }
 

@@ -38,15 +38,15 @@ impl<'a> Evaluator<'a> {
     /// Returns the rule with the longest prefix that matches `image`. An image ID matches only the rule for all images.
     pub fn rule_for(&self, image: &str) -> Option<&'a TrustRule> {
         let name = prefix::repository_name(image, self.registry_hosts);
-        let rank = |rule: &'a TrustRule| {
+        let matches = self.policy.rules.iter().filter_map(|rule| {
             let length = prefix::match_length(&rule.prefix, name.as_deref(), self.registry_hosts)?;
             Some((length, rule))
-        };
-        // Two rules have the same length if they use different names of one registry. The stricter one applies.
-        let strictness =
-            |r: &TrustRule| (r.is_enforced(), r.deny, r.requires_signature(), r.require_repository);
-        let matches = self.policy.rules.iter().filter_map(rank);
-        matches.max_by_key(|(length, rule)| (*length, strictness(rule))).map(|(_, rule)| rule)
+        });
+
+        // Two rules have the same length if they use different names of one registry. The stricter
+        // one applies.
+        let (_, rule) = matches.max_by_key(|(length, rule)| (*length, rule.strictness()))?;
+        Some(rule)
     }
 
     /// Returns whether two normalized prefixes match the same images.
@@ -67,10 +67,12 @@ impl<'a> Evaluator<'a> {
         image: &str,
         evidence: Option<&ImageEvidence>,
     ) -> Option<Violation> {
+        // Evidence about another digest says nothing about this image.
         let digest = image.split_once('@').map(|(_, digest)| digest);
-        let describes_image =
-            |e: &&ImageEvidence| e.digest.is_empty() || digest.is_none_or(|d| d == e.digest);
-        let evidence = evidence.filter(describes_image);
+        let evidence = evidence.filter(|evidence| {
+            evidence.digest.is_empty() || digest.is_none_or(|digest| digest == evidence.digest)
+        });
+
         Some(Violation {
             reason: self.reason(rule, evidence)?,
             image: image.to_owned(),
@@ -89,26 +91,36 @@ impl<'a> Evaluator<'a> {
 
     /// Returns how an image of the service violates its rule. Evidence about a tag proves nothing, because the tag can move.
     pub fn service_violation(&self, service: &Service, image: &str) -> Option<Violation> {
-        let violation = self.violation(image, service.image_evidence.get(image));
-        violation.or_else(|| self.violation(image, None).filter(|_| !image.contains('@')))
+        if let Some(violation) = self.violation(image, service.image_evidence.get(image)) {
+            return Some(violation);
+        }
+        let is_pinned = image.contains('@');
+        if is_pinned { None } else { self.violation(image, None) }
     }
 
     /// Returns whether one of the rule's keys or identities signed the image. A key that was removed from the policy, or
     /// replaced under the same name, no longer matches. Neither does an identity that an earlier trusted root certified.
     pub fn is_signed(&self, rule: &TrustRule, evidence: &ImageEvidence) -> bool {
-        let is_bound = |signer: &&ImageSigner| signer.names_repository || !rule.require_repository;
-        evidence.signers.iter().filter(is_bound).any(|signer| self.is_listed(rule, signer))
+        evidence
+            .signers
+            .iter()
+            .filter(|signer| signer.names_repository || !rule.require_repository)
+            .any(|signer| self.is_listed(rule, signer))
     }
 
     fn is_listed(&self, rule: &TrustRule, signer: &ImageSigner) -> bool {
-        let keys = || self.policy.keys.iter().filter(|key| rule.keys.contains(&key.name));
-        let has_current_root = signer.trusted_root_id == self.policy.trusted_root_id;
-        signer.signer.as_ref().is_some_and(|signer| match signer {
-            Signer::KeyFingerprint(fingerprint) => keys().any(|k| k.fingerprint == *fingerprint),
-            Signer::Identity(identity) => {
-                has_current_root && rule.identities.iter().any(|i| i.matches(identity))
+        match &signer.signer {
+            Some(Signer::KeyFingerprint(fingerprint)) => self
+                .policy
+                .keys
+                .iter()
+                .any(|key| key.fingerprint == *fingerprint && rule.keys.contains(&key.name)),
+            Some(Signer::Identity(identity)) => {
+                signer.trusted_root_id == self.policy.trusted_root_id
+                    && rule.identities.iter().any(|listed| listed.matches(identity))
             }
-        })
+            None => false,
+        }
     }
 
     fn reason(
@@ -123,14 +135,17 @@ impl<'a> Evaluator<'a> {
         if evidence.digest.is_empty() {
             return Some(ViolationReason::Unresolved);
         }
+
         if rule.requires_signature() && !self.is_signed(rule, evidence) {
             if evidence.signers.iter().any(|signer| self.is_listed(rule, signer)) {
                 return Some(ViolationReason::RepositoryNotSigned);
             }
             return Some(ViolationReason::NotSigned { signers: rule.signer_names() });
         }
-        // A severity that this release does not know allows no vulnerability of a known severity.
-        let limit = rule.max_severity.map(|_| rule.max_severity())?;
+
+        // A limit that this release does not know becomes `Unknown`, which every known severity
+        // exceeds.
+        let limit = rule.max_severity.is_some().then(|| rule.max_severity())?;
         let Some(scan) = &evidence.scan else { return Some(ViolationReason::NotScanned) };
         let severity = VulnerabilitySeverity::try_from(scan.highest_severity?);
         let severity = severity.unwrap_or(VulnerabilitySeverity::Critical);
@@ -154,7 +169,8 @@ impl Cluster {
 
     /// Returns the policy for the nodes, or `None` if the cluster has never had a key or a rule.
     pub fn node_trust_policy(&self) -> Option<NodeTrustPolicy> {
-        let (policy, evaluator) = (self.trust_policy.as_ref()?, self.trust_evaluator());
+        let policy = self.trust_policy.as_ref()?;
+        let evaluator = self.trust_evaluator();
         Some(NodeTrustPolicy {
             policy: (evaluator.is_some() || !policy.keys.is_empty()).then(|| policy.clone()),
             registry_hosts: evaluator.map(|e| e.registry_hosts.to_vec()).unwrap_or_default(),
@@ -199,11 +215,19 @@ impl TrustRule {
         !self.deny && (names_registry || self.requires_signature() || self.max_severity.is_some())
     }
 
+    /// Returns a key that orders rules from the most lenient to the strictest.
+    fn strictness(&self) -> impl Ord + use<> {
+        (self.is_enforced(), self.deny, self.requires_signature(), self.require_repository)
+    }
+
     /// Describes each accepted signer, such as `key release`.
     pub fn signer_names(&self) -> Vec<String> {
-        let identity = |i: &KeylessIdentity| format!("identity {} of {}", i.subject, i.issuer);
         let keys = self.keys.iter().map(|name| format!("key {name}"));
-        keys.chain(self.identities.iter().map(identity)).collect()
+        let identities = self
+            .identities
+            .iter()
+            .map(|identity| format!("identity {} of {}", identity.subject, identity.issuer));
+        keys.chain(identities).collect()
     }
 }
 
@@ -228,9 +252,17 @@ impl KeylessIdentity {
 fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
-    let skip_past = |text, part: &str| str::split_once(text, part).map(|(_, after)| after);
-    inner.and_then(|inner| middle.split('*').try_fold(inner, skip_past)).is_some()
+    let Some(mut remaining) = text.strip_prefix(first).and_then(|text| text.strip_suffix(last))
+    else {
+        return false;
+    };
+
+    // The parts between the wildcards must occur in order.
+    for part in middle.split('*') {
+        let Some((_, after)) = remaining.split_once(part) else { return false };
+        remaining = after;
+    }
+    true
 }
 
 /// Returns `image` with the digest of `evidence`, or `None` if it already has a digest or was not resolved.

@@ -53,7 +53,8 @@ pub fn as_str(userns: Userns) -> &'static str {
 /// Returns the effective mode of a new task, given the cluster's `default`.
 pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     let requested = spec.container.as_ref().map_or(Userns::Default, |container| container.userns());
-    match if requested == Userns::Default { default } else { requested } {
+    let selected = if requested == Userns::Default { default } else { requested };
+    match selected {
         Userns::Default => Userns::Host,
         Userns::Auto if fallback_reason(spec).is_some() => Userns::Host,
         mode => mode,
@@ -62,11 +63,13 @@ pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
 
 /// Returns the reason that the `auto` mode uses the host user namespace for `spec` on every node, if there is one.
 pub fn fallback_reason(spec: &TaskSpec) -> Option<String> {
-    let mount_reason = || {
-        "capability CAP_SYS_ADMIN can mount most filesystems only in the host user namespace"
-            .to_owned()
-    };
-    private_userns_conflict(spec).or_else(|| can_mount(spec).then(mount_reason))
+    if let Some(conflict) = private_userns_conflict(spec) {
+        return Some(conflict);
+    }
+
+    let reason =
+        "capability CAP_SYS_ADMIN can mount most filesystems only in the host user namespace";
+    can_mount(spec).then(|| reason.to_owned())
 }
 
 /// Returns the reason that `spec` cannot use a private user namespace on any node, if there is one.
@@ -78,6 +81,7 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     if let Some(option) = container.host_access_options().first() {
         return Some(format!("{option} requires the host user namespace"));
     }
+
     if container.ipc_mode() == crate::IpcMode::Shareable {
         return Some("ipc: shareable requires the host user namespace".to_owned());
     }
@@ -88,6 +92,7 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     {
         return Some(format!("capability {name} requires the host user namespace"));
     }
+
     // The kernel does not apply the ID mapping of a bind mount to mounts that propagate into it.
     let mount = container.mounts.iter().find(|mount| {
         matches!(mount.bind_propagation.as_str(), "slave" | "rslave" | "shared" | "rshared")
@@ -100,15 +105,14 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
 
 /// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a user namespace.
 fn can_mount(spec: &TaskSpec) -> bool {
-    let container = spec.container.as_ref();
-    container
-        .is_some_and(|c| c.cap_add.iter().any(|name| normalize_capability(name) == "SYS_ADMIN"))
+    let Some(container) = &spec.container else { return false };
+    container.cap_add.iter().any(|name| normalize_capability(name) == "SYS_ADMIN")
 }
 
 /// Converts a capability name to uppercase and strips the `CAP_` prefix.
 pub fn normalize_capability(capability: &str) -> String {
     let name = capability.to_ascii_uppercase();
-    name.strip_prefix("CAP_").map_or(name.clone(), str::to_owned)
+    name.strip_prefix("CAP_").unwrap_or(&name).to_owned()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub fn check(text: &str) {
                 let _ = step.instruction.expand(file.escape, &lookup);
             }
         }
-        Err(error) => assert!(error.line > 0 && !error.message.is_empty()),
+        Err(error) => assert!(error.line > 0 && !error.kind.to_string().is_empty()),
     }
     let (patterns, path) = text.rsplit_once('\n').unwrap_or((text, "a/b"));
     let _ = parse_trigger(path, 1);

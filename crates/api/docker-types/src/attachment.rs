@@ -71,12 +71,13 @@ struct NetworkEntry {
 impl Networks {
     /// Builds the index from a list of networks.
     pub fn new(networks: &[Network]) -> Self {
-        let to_entry = |network: &Network| {
+        let mut index = HashMap::new();
+        for network in networks {
             let entry =
                 NetworkEntry { subnets: network.subnets(), json: embedded_network(network) };
-            (network.id.clone(), entry)
-        };
-        Self(networks.iter().map(to_entry).collect())
+            index.insert(network.id.clone(), entry);
+        }
+        Self(index)
     }
 
     /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example because it was just removed.
@@ -103,10 +104,12 @@ impl NetworkEntry {
     /// Appends the prefix length of the subnet that contains `address`.
     fn to_cidr(&self, address: &str) -> Option<String> {
         let address: std::net::Ipv4Addr = address.parse().ok()?;
+
         // Only the node knows the subnet of a network that is configured per node.
         if self.subnets.is_empty() {
             return Some(Ipv4Net::from(address).to_string());
         }
+
         let subnet = self.subnets.iter().find(|subnet| subnet.contains(&address))?;
         Some(format!("{address}/{}", subnet.prefix_len()))
     }
@@ -115,11 +118,15 @@ impl NetworkEntry {
 fn embedded_network(network: &Network) -> EmbeddedNetwork {
     let spec = network.spec.clone().unwrap_or_default();
     let api::Annotations { name, labels } = spec.annotations.unwrap_or_default();
-    let ipam = |configs| IpamOptions { driver: DriverName { name: "default".into() }, configs };
-    let subnet = |(index, subnet): (usize, Ipv4Net)| IpamConfig {
-        subnet: subnet.to_string(),
-        gateway: if index == 0 { network.gateway.clone() } else { String::new() },
-    };
+    let default_driver = DriverName { name: "default".into() };
+
+    // The stored gateway belongs to the first subnet.
+    let mut subnets = Vec::new();
+    for (index, subnet) in network.subnets().into_iter().enumerate() {
+        let gateway = if index == 0 { network.gateway.clone() } else { String::new() };
+        subnets.push(IpamConfig { subnet: subnet.to_string(), gateway });
+    }
+
     EmbeddedNetwork {
         header: Header::new(&network.id, network.meta.as_ref()),
         spec: NetworkSpec {
@@ -130,11 +137,11 @@ fn embedded_network(network: &Network) -> EmbeddedNetwork {
             internal: spec.internal,
             attachable: spec.attachable,
             ingress: spec.ingress,
-            ipam_options: ipam(None),
+            ipam_options: IpamOptions { driver: default_driver.clone(), configs: None },
             scope: "swarm".into(),
         },
         driver_state: DriverName { name: spec.driver },
-        ipam_options: ipam(Some(network.subnets().into_iter().enumerate().map(subnet).collect())),
+        ipam_options: IpamOptions { driver: default_driver, configs: Some(subnets) },
     }
 }
 

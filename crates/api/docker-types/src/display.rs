@@ -28,11 +28,13 @@ pub fn waiting_reason(task: &Task, now: SystemTime) -> String {
     if !is_held || !task.status_reason().is_empty() {
         return task.pending_reason();
     }
+
     let start_at = task.start_after.as_ref().map_or(0, swarm_api::time::to_nanos);
     let remaining = start_at.saturating_sub(swarm_api::time::unix_nanos(now));
     let Ok(remaining @ 1..) = u64::try_from(remaining) else {
         return "waiting for the previous task to stop".to_owned();
     };
+
     let delay = human_duration(Duration::from_nanos(remaining)).to_lowercase();
     match task.consecutive_failures {
         0 | 1 => format!("starts in {delay}"),
@@ -52,16 +54,17 @@ pub fn format_ago(time: Option<&Timestamp>, now: SystemTime) -> String {
 pub fn manager_status(node: &Node) -> String {
     match &node.manager_status {
         None => String::new(),
-        Some(m) if m.leader => "Leader".into(),
-        Some(m) if m.reachability() == Reachability::Unknown => "Unknown".into(),
-        Some(m) => capitalize(reachability(m.reachability())),
+        Some(status) if status.leader => "Leader".into(),
+        Some(status) if status.reachability() == Reachability::Unknown => "Unknown".into(),
+        Some(status) => capitalize(reachability(status.reachability())),
     }
 }
 
 /// Converts the first character to uppercase.
 pub fn capitalize(text: &str) -> String {
     let mut chars = text.chars();
-    chars.next().map_or_else(String::new, |c| c.to_uppercase().chain(chars).collect())
+    let Some(first) = chars.next() else { return String::new() };
+    first.to_uppercase().chain(chars).collect()
 }
 
 /// Returns the service mode, such as `replicated job`.
@@ -71,16 +74,14 @@ pub fn mode(service: &Service) -> String {
 
 /// Formats the ports bound on the task's node, such as `*:8080->80/tcp`.
 pub fn host_ports(task: &Task) -> String {
-    let ports = task.status.as_ref().map_or(&[][..], |s| &s.host_ports);
-    let parts: Vec<String> = ports
-        .iter()
-        .filter(|p| p.mode() == PublishMode::Host)
-        .map(|p| {
-            let host = if p.host_ip.is_empty() { "*" } else { &p.host_ip };
-            let protocol = swarm_api::port::protocol_name(p.protocol());
-            format!("{host}:{}->{}/{protocol}", p.published, p.target)
-        })
-        .collect();
+    let Some(status) = &task.status else { return String::new() };
+
+    let mut parts = Vec::new();
+    for port in status.host_ports.iter().filter(|port| port.mode() == PublishMode::Host) {
+        let host = if port.host_ip.is_empty() { "*" } else { &port.host_ip };
+        let protocol = swarm_api::port::protocol_name(port.protocol());
+        parts.push(format!("{host}:{}->{}/{protocol}", port.published, port.target));
+    }
     parts.join(",")
 }
 
@@ -89,42 +90,55 @@ pub fn ports(ports: &[PortConfig]) -> String {
     let mut ingress: Vec<&PortConfig> =
         ports.iter().filter(|p| p.is_ingress() && p.published != 0).collect();
     ingress.sort_by_key(|p| (p.protocol, &p.host_ip, p.published));
+
     let mut ranges: Vec<(&PortConfig, u32)> = Vec::new();
     for port in ingress {
         match ranges.last_mut() {
-            Some((first, length))
-                if (first.protocol, &first.host_ip) == (port.protocol, &port.host_ip)
-                    && first.published + *length == port.published
-                    && first.target + *length == port.target =>
-            {
-                *length += 1;
-            }
+            Some((first, length)) if continues_range(first, *length, port) => *length += 1,
             _ => ranges.push((port, 1)),
         }
     }
+
     let parts: Vec<String> =
         ranges.into_iter().map(|(first, length)| format_range(first, length)).collect();
     parts.join(", ")
 }
 
+/// Returns whether `port` directly follows the range of `length` ports that starts at `first`.
+fn continues_range(first: &PortConfig, length: u32, port: &PortConfig) -> bool {
+    first.protocol == port.protocol
+        && first.host_ip == port.host_ip
+        && first.published + length == port.published
+        && first.target + length == port.target
+}
+
 fn format_range(first: &PortConfig, length: u32) -> String {
+    let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
+    let published = format_span(first.published, length);
+    let target = format_span(first.target, length);
     let protocol = swarm_api::port::protocol_name(first.protocol());
-    let format_span = |start: u32| match length {
+    format!("{address}:{published}->{target}/{protocol}")
+}
+
+fn format_span(start: u32, length: u32) -> String {
+    match length {
         1 => start.to_string(),
         _ => format!("{start}-{}", start + length - 1),
-    };
-    let address = if first.host_ip.is_empty() { "*" } else { &first.host_ip };
-    format!("{address}:{}->{}/{protocol}", format_span(first.published), format_span(first.target))
+    }
 }
 
 /// Formats ports as `0.0.0.0:8080->80/tcp, 443/tcp`.
 pub fn container_ports(ports: &[Port]) -> String {
-    let format_port = |Port { ip, private_port, public_port, protocol }: &Port| match public_port {
+    ports.iter().map(format_container_port).collect::<Vec<_>>().join(", ")
+}
+
+fn format_container_port(port: &Port) -> String {
+    let Port { ip, private_port, public_port, protocol } = port;
+    match public_port {
         None => format!("{private_port}/{protocol}"),
         Some(public) if ip.contains(':') => format!("[{ip}]:{public}->{private_port}/{protocol}"),
         Some(public) => format!("{ip}:{public}->{private_port}/{protocol}"),
-    };
-    ports.iter().map(format_port).collect::<Vec<_>>().join(", ")
+    }
 }
 
 #[cfg(test)]

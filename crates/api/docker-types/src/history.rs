@@ -20,29 +20,41 @@ pub struct Version<'a> {
 
 /// Returns all retained versions, newest first.
 pub fn versions(service: &Service) -> Vec<Version<'_>> {
-    let created_at = service.meta.as_ref().and_then(|m| m.created_at);
-    let mut active_since =
-        if service.history.first().is_none_or(|r| r.number == 1) { created_at } else { None };
+    let current_number = service.history.last().map_or(1, |revision| revision.number + 1);
+    let current = (current_number, service.spec.as_ref(), None);
+    let earlier = service
+        .history
+        .iter()
+        .map(|revision| (revision.number, revision.spec.as_ref(), revision.replaced_at));
+
+    // A version became active when its predecessor was replaced. If older versions have been
+    // dropped from the history, that time is lost for the oldest remaining one.
+    let is_complete = service.history.first().is_none_or(|oldest| oldest.number == 1);
+    let created_at = service.meta.as_ref().and_then(|meta| meta.created_at);
+    let mut active_since = if is_complete { created_at } else { None };
+
     let mut previous: Option<&ServiceSpec> = None;
     let mut versions = Vec::new();
-    let current_number = service.history.last().map_or(1, |r| r.number + 1);
-    let earlier = service.history.iter().map(|r| (r.number, r.spec.as_ref(), r.replaced_at));
-    for (number, spec, replaced_at) in
-        earlier.chain([(current_number, service.spec.as_ref(), None)])
-    {
+    for (number, spec, replaced_at) in earlier.chain([current]) {
         let Some(spec) = spec else { continue };
         let changed = previous.map(|previous| changed_fields(previous, spec)).unwrap_or_default();
         versions.push(Version { number, spec, active_since, changed });
-        (active_since, previous) = (replaced_at, Some(spec));
+
+        active_since = replaced_at;
+        previous = Some(spec);
     }
+
     versions.reverse();
     versions
 }
 
 fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let before = json!(spec::ServiceSpec::from_api(before));
+    let after = json!(spec::ServiceSpec::from_api(after));
+
     let mut names = Vec::new();
-    let [before, after] = [before, after].map(|api| json!(spec::ServiceSpec::from_api(api)));
     collect_changed_keys(&before, &after, &mut names);
+
     // Changing these fields does not create a new version.
     names.retain(|name| !matches!(name.as_str(), "Replicas" | "ForceUpdate"));
     names
@@ -51,12 +63,13 @@ fn changed_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
 /// Appends the keys whose values differ, descending into nested objects.
 fn collect_changed_keys(before: &Value, after: &Value, names: &mut Vec<String>) {
     let (Value::Object(before), Value::Object(after)) = (before, after) else { return };
-    let keys = before.keys().chain(after.keys().filter(|key| !before.contains_key(*key)));
-    for key in keys {
+
+    let added_keys = after.keys().filter(|key| !before.contains_key(*key));
+    for key in before.keys().chain(added_keys) {
         match (before.get(key), after.get(key)) {
-            (a, b) if a == b => {}
-            (Some(a @ Value::Object(_)), Some(b @ Value::Object(_))) => {
-                collect_changed_keys(a, b, names)
+            (old, new) if old == new => {}
+            (Some(old @ Value::Object(_)), Some(new @ Value::Object(_))) => {
+                collect_changed_keys(old, new, names)
             }
             _ => names.push(key.clone()),
         }

@@ -98,17 +98,25 @@ impl From<&Network> for NetworkInspect {
     fn from(network: &Network) -> Self {
         let spec = network.spec.clone().unwrap_or_default();
         let annotations = spec.annotations.unwrap_or_default();
+
         // As in Docker, config-only networks share their driver with the `none` network.
         let is_config_only = spec.driver == "null" && annotations.name != "none";
         let has_ipam = is_config_only || !matches!(spec.driver.as_str(), "host" | "null");
+        let config = has_ipam.then(|| ipam_configs(network));
+
         let mut ipam_options = crate::non_empty(spec.ipam_options);
-        if let Some(options) = ipam_options.as_mut().filter(|_| network.scope() == "swarm") {
+        if network.scope() == "swarm"
+            && let Some(options) = &mut ipam_options
+        {
             options.insert(SERIAL_IPAM_OPTION.to_owned(), "true".to_owned());
         }
-        let config = has_ipam.then(|| ipam_configs(network));
+
         let vni = (network.vni != 0).then_some(network.vni);
         let mut options = spec.driver_opts;
-        options.extend(vni.map(|vni| (VXLAN_IDS_OPTION.to_owned(), vni.to_string())));
+        if let Some(vni) = vni {
+            options.insert(VXLAN_IDS_OPTION.to_owned(), vni.to_string());
+        }
+
         Self {
             name: annotations.name,
             id: network.id.clone(),
@@ -149,21 +157,28 @@ impl NetworkInspect {
 
 /// Returns the IPAM config for each allocated subnet, including the requested options.
 fn ipam_configs(network: &Network) -> Vec<IpamConfig> {
-    let requested = network.spec.as_ref().map_or(&[][..], |s| &s.ipam);
+    let requested = network.spec.as_ref().map_or(&[][..], |spec| &spec.ipam);
+
+    // Each subnet with its allocated gateway. Either is empty if it was not allocated.
     let mut subnets = vec![(network.subnet.as_str(), network.gateway.as_str())];
     subnets.extend(network.extra_subnets.iter().map(|subnet| (subnet.as_str(), "")));
     subnets.push((network.subnet6.as_str(), network.gateway6.as_str()));
-    let configs = subnets.into_iter().filter(|(subnet, _)| !subnet.is_empty());
-    let configs = configs.map(|(subnet, gateway)| {
-        let config = requested.iter().find(|c| c.subnet == subnet).cloned().unwrap_or_default();
-        IpamConfig {
-            subnet: subnet.to_owned(),
-            ip_range: config.ip_range,
-            gateway: if gateway.is_empty() { config.gateway } else { gateway.to_owned() },
-            auxiliary_addresses: config.reserved,
+
+    let mut configs = Vec::new();
+    for (subnet, gateway) in subnets {
+        if subnet.is_empty() {
+            continue;
         }
-    });
-    configs.collect()
+        let request =
+            requested.iter().find(|config| config.subnet == subnet).cloned().unwrap_or_default();
+        configs.push(IpamConfig {
+            subnet: subnet.to_owned(),
+            ip_range: request.ip_range,
+            gateway: if gateway.is_empty() { request.gateway } else { gateway.to_owned() },
+            auxiliary_addresses: request.reserved,
+        });
+    }
+    configs
 }
 
 #[cfg(test)]

@@ -99,8 +99,12 @@ impl Mirror for NodeSpec {
 
     fn from_api(spec: &api::NodeSpec) -> Self {
         let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
-        let (role, availability) = (Name(spec.desired_role()), Name(spec.availability()));
-        Self { name, labels, role: Some(role), availability: Some(availability) }
+        Self {
+            name,
+            labels,
+            role: Some(Name(spec.desired_role())),
+            availability: Some(Name(spec.availability())),
+        }
     }
 
     fn into_api(self) -> Result<api::NodeSpec> {

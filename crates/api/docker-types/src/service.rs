@@ -107,28 +107,17 @@ objects! {
 impl ServiceResponse {
     /// Creates a response. An empty list of warnings is encoded as `null`, like a nil slice in Go.
     pub fn new(id: String, warnings: Vec<String>) -> Self {
-        Self { id, warnings: Some(warnings).filter(|warnings| !warnings.is_empty()) }
+        Self { id, warnings: crate::non_empty(warnings) }
     }
 }
 
 /// Converts a service. `networks` supplies the prefix lengths of its virtual IPs.
 pub fn service(service: &api::Service, networks: &Networks) -> Service {
-    let endpoint = |endpoint: &api::Endpoint| Endpoint {
-        spec: OrEmpty { object: Mirror::from_api(&endpoint.spec) },
-        ports: Mirror::from_api(&endpoint.ports),
-        virtual_ips: endpoint.virtual_ips.iter().filter_map(|ip| networks.virtual_ip(ip)).collect(),
-    };
-    let scale_event = |event: &api::ScaleEvent| ScaleEvent {
-        timestamp: rfc3339(event.timestamp.as_ref()),
-        from: event.from,
-        to: event.to,
-        reason: event.reason.clone(),
-    };
     Service {
         header: Header::new(&service.id, service.meta.as_ref()),
         spec: Mirror::from_api(&service.spec),
         previous_spec: Mirror::from_api(&service.previous_spec),
-        endpoint: service.endpoint.as_ref().map(endpoint).unwrap_or_default(),
+        endpoint: service.endpoint.as_ref().map(|api| endpoint(api, networks)).unwrap_or_default(),
         update_status: service.update_status.as_ref().map(update_status),
         job_status: service.job_status.as_ref().map(job_status),
         scale_events: service.scale_events.iter().map(scale_event).collect(),
@@ -156,21 +145,41 @@ pub fn status(counts: &api::ServiceCounts) -> ServiceStatus {
     }
 }
 
-fn job_status(status: &api::JobStatus) -> JobStatus {
-    let run = |run: &api::JobRun| JobRun {
+fn endpoint(endpoint: &api::Endpoint, networks: &Networks) -> Endpoint {
+    Endpoint {
+        spec: OrEmpty { object: Mirror::from_api(&endpoint.spec) },
+        ports: Mirror::from_api(&endpoint.ports),
+        virtual_ips: endpoint.virtual_ips.iter().filter_map(|ip| networks.virtual_ip(ip)).collect(),
+    }
+}
+
+fn scale_event(event: &api::ScaleEvent) -> ScaleEvent {
+    ScaleEvent {
+        timestamp: rfc3339(event.timestamp.as_ref()),
+        from: event.from,
+        to: event.to,
+        reason: event.reason.clone(),
+    }
+}
+
+fn job_run(run: &api::JobRun) -> JobRun {
+    JobRun {
         iteration: run.iteration,
         state: Name(run.state()),
         started_at: rfc3339(run.started_at.as_ref()),
         finished_at: rfc3339(run.finished_at.as_ref()),
         message: run.message.clone(),
         skipped: run.skipped,
-    };
+    }
+}
+
+fn job_status(status: &api::JobStatus) -> JobStatus {
     let latest = status.runs.last();
     JobStatus {
         job_iteration: Version { index: latest.map_or(0, |run| run.iteration) },
         last_execution: rfc3339_or_zero(latest.and_then(|run| run.started_at.as_ref())),
         next_execution: rfc3339(status.next_run_at.as_ref()),
-        runs: status.runs.iter().map(run).collect(),
+        runs: status.runs.iter().map(job_run).collect(),
     }
 }
 

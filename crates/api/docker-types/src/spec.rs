@@ -165,14 +165,21 @@ impl Mirror for ServiceSpec {
     type Api = api::ServiceSpec;
 
     fn from_api(spec: &api::ServiceSpec) -> Self {
-        let with_runtime = |task| TaskSpec { runtime: RUNTIME.into(), ..TaskSpec::from_api(task) };
-        let mut task_template = spec.task.as_ref().map(with_runtime);
-        let legacy = task_template.as_mut().filter(|_| spec.legacy_networks);
+        let mut task_template = spec.task.as_ref().map(TaskSpec::from_api);
+        let mut networks = Vec::new();
+        if let Some(task) = &mut task_template {
+            task.runtime = RUNTIME.into();
+            // A client that sent the networks outside the task template gets them back there.
+            if spec.legacy_networks {
+                networks = std::mem::take(&mut task.networks);
+            }
+        }
+
         let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
         Self {
             name,
             labels,
-            networks: legacy.map(|task| std::mem::take(&mut task.networks)).unwrap_or_default(),
+            networks,
             task_template,
             mode: Mirror::from_api(&spec.mode),
             update_config: Mirror::from_api(&spec.update),
@@ -193,14 +200,17 @@ impl Mirror for ServiceSpec {
         if !matches!(task.runtime.as_str(), "" | RUNTIME) {
             return Err(DecodeError::Unsupported(format!("runtime {}", task.runtime)));
         }
+
         let Some(container) = &task.container else {
             return Err(DecodeError::Invalid("mismatched Runtime and *Spec fields".into()));
         };
         container.check_references()?;
+
         let legacy_networks = task.networks.is_empty() && !self.networks.is_empty();
         if legacy_networks {
             task.networks = self.networks;
         }
+
         let name = if self.name.is_empty() { api::name::random() } else { self.name };
         Ok(api::ServiceSpec {
             annotations: Some(api::Annotations { name, labels: self.labels }),
@@ -245,25 +255,29 @@ impl Mirror for ServiceMode {
 
     /// As in Docker, replicas and concurrency default to 1, and total completions default to the concurrency.
     fn into_api(self) -> Result<Option<Mode>> {
-        let replicated = |mode: Replicated| {
-            Mode::Replicated(api::ReplicatedMode { replicas: mode.replicas.unwrap_or(1) })
-        };
-        let job = |job: ReplicatedJob| {
+        let mut modes = Vec::new();
+        if let Some(Replicated { replicas }) = self.replicated {
+            modes.push(Mode::Replicated(api::ReplicatedMode { replicas: replicas.unwrap_or(1) }));
+        }
+        if self.global.is_some() {
+            modes.push(Mode::Global(api::GlobalMode {}));
+        }
+        if let Some(job) = self.replicated_job {
             let max_concurrent = job.max_concurrent.unwrap_or(1);
             let total_completions = job.total_completions.unwrap_or(max_concurrent);
-            Mode::ReplicatedJob(api::ReplicatedJobMode { max_concurrent, total_completions })
-        };
-        let modes = [
-            self.replicated.map(replicated),
-            self.global.map(|_| Mode::Global(api::GlobalMode {})),
-            self.replicated_job.map(job),
-            self.global_job.map(|_| Mode::GlobalJob(api::GlobalJobMode {})),
-        ];
-        let mut modes = modes.into_iter().flatten();
-        match (modes.next(), modes.next()) {
-            (mode, None) => Ok(mode),
-            _ => Err(DecodeError::Invalid("must specify only one service mode".into())),
+            modes.push(Mode::ReplicatedJob(api::ReplicatedJobMode {
+                max_concurrent,
+                total_completions,
+            }));
         }
+        if self.global_job.is_some() {
+            modes.push(Mode::GlobalJob(api::GlobalJobMode {}));
+        }
+
+        if modes.len() > 1 {
+            return Err(DecodeError::Invalid("must specify only one service mode".into()));
+        }
+        Ok(modes.pop())
     }
 }
 

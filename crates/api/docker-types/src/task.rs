@@ -70,6 +70,7 @@ pub fn task(task: &api::Task, networks: &Networks) -> Task {
         spec.omit_defaults(is_job);
         TaskSpec::from_api(&spec)
     });
+
     Task {
         header: Header::new(&task.id, task.meta.as_ref()),
         labels: StringMap::new(),

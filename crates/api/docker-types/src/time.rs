@@ -10,8 +10,11 @@ const DAY: u64 = 24 * HOUR;
 
 /// Formats a timestamp as RFC 3339 in UTC with nanosecond precision. Returns an empty string if unset.
 pub fn rfc3339(time: Option<&Timestamp>) -> String {
-    time.and_then(|t| jiff::Timestamp::new(t.seconds, t.nanos).ok())
-        .map_or_else(String::new, |t| format!("{t:.9}"))
+    let Some(time) = time else { return String::new() };
+    match jiff::Timestamp::new(time.seconds, time.nanos) {
+        Ok(time) => format!("{time:.9}"),
+        Err(_) => String::new(),
+    }
 }
 
 /// Like [`rfc3339`], but returns Go's zero time if unset. Used for fields that Docker always includes.

@@ -46,10 +46,13 @@ impl RootCas {
 
     /// Returns a node's `TLSInfo`. Nodes identify roots by digest.
     pub(crate) fn node_tls_info(&self, tls: &NodeTlsInfo) -> TlsInfo {
-        let find = |digest: &String| self.0.iter().find(|root| root.digest == *digest);
-        let trusted = tls.trust_roots.iter().filter_map(find);
-        let trusted: String = trusted.map(|root| root.certificate_pem.as_str()).collect();
-        tls_info(&trusted, find(&tls.issuer))
+        let trusted = tls.trust_roots.iter().filter_map(|digest| self.find(digest));
+        let trusted_pem: String = trusted.map(|root| root.certificate_pem.as_str()).collect();
+        tls_info(&trusted_pem, self.find(&tls.issuer))
+    }
+
+    fn find(&self, digest: &str) -> Option<&RootCert> {
+        self.0.iter().find(|root| root.digest == digest)
     }
 }
 

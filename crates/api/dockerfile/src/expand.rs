@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::glob::Glob;
+use crate::glob::{Glob, GlobError};
 
 /// Callback that returns the value of a variable, or `None` if it is unset.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -23,9 +23,46 @@ const MAX_MATCH_INPUT_LEN: usize = 4096;
 /// Maximum length of a substitution pattern, in bytes.
 const MAX_PATTERN_LEN: usize = 256;
 
+/// An error in the expansion of variables.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ExpandError {
+    #[error("syntax error: missing '}}'")]
+    MissingBrace,
+    #[error("syntax error: bad substitution")]
+    BadSubstitution,
+    #[error("unexpected end of statement while looking for matching single-quote")]
+    UnclosedSingleQuote,
+    #[error("unexpected end of statement while looking for matching double-quote")]
+    UnclosedDoubleQuote,
+    #[error("unsupported modifier ({0}) in substitution")]
+    UnsupportedModifier(String),
+    #[error(transparent)]
+    Pattern(#[from] GlobError),
+
+    /// `${name?}` refers to a variable without a value.
+    #[error("{name}: not allowed to be unset")]
+    Unset { name: String },
+    /// `${name?message}` refers to a variable without a value.
+    #[error("{name}: {message}")]
+    UnsetWithMessage { name: String, message: String },
+
+    #[error("the substituted variables exceed {limit} bytes in total")]
+    BudgetExceeded { limit: usize },
+    #[error("variable nesting exceeds the maximum depth of {MAX_DEPTH}")]
+    TooDeep,
+    #[error("expanded value is longer than {MAX_EXPANDED_LEN} bytes")]
+    TooLong,
+    #[error(
+        "pattern substitution is not supported for values longer than {MAX_MATCH_INPUT_LEN} bytes"
+    )]
+    MatchInputTooLong,
+    #[error("substitution pattern has more than {MAX_PATTERN_LEN} bytes")]
+    PatternTooLong,
+}
+
 /// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally. Fails on a
 /// syntax error or if a size or nesting limit is exceeded.
-pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, String> {
+pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, ExpandError> {
     Budget::default().expand(text, escape, lookup)
 }
 
@@ -56,7 +93,7 @@ impl Budget {
         text: &str,
         escape: char,
         lookup: Lookup<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String, ExpandError> {
         Expander { chars: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
             .expand_until(None)
     }
@@ -67,17 +104,17 @@ impl Budget {
         text: &str,
         escape: char,
         lookup: Lookup<'_>,
-    ) -> Result<String, String> {
+    ) -> Result<String, ExpandError> {
         Expander { chars: text.chars().peekable(), escape, lookup, depth: 0, budget: self }
             .expand_heredoc()
     }
 
-    fn charge(&self, bytes: usize) -> Result<(), String> {
+    fn charge(&self, bytes: usize) -> Result<(), ExpandError> {
         self.spent.set(self.spent.get().saturating_add(bytes));
-        match self.spent.get() <= self.limit {
-            true => Ok(()),
-            false => Err(format!("the substituted variables exceed {} bytes in total", self.limit)),
+        if self.spent.get() > self.limit {
+            return Err(ExpandError::BudgetExceeded { limit: self.limit });
         }
+        Ok(())
     }
 }
 
@@ -90,12 +127,12 @@ struct Expander<'a> {
 }
 
 impl Expander<'_> {
-    /// Expands input until it consumes one of the `terminators`, or to the end of input if `terminators` is `None`.
-    fn expand_until(&mut self, terminators: Option<&[char]>) -> Result<String, String> {
+    /// Expands the input up to and including `terminator`, or to its end if there is none.
+    fn expand_until(&mut self, terminator: Option<char>) -> Result<String, ExpandError> {
         let mut text = String::new();
         while let Some(ch) = self.chars.next() {
             match ch {
-                _ if terminators.is_some_and(|stop| stop.contains(&ch)) => return Ok(text),
+                _ if terminator == Some(ch) => return Ok(text),
                 '\'' => self.read_single_quoted(&mut text)?,
                 '"' => self.read_double_quoted(&mut text)?,
                 '$' => text.push_str(&self.expand_variable()?),
@@ -104,21 +141,19 @@ impl Expander<'_> {
             }
             check_length(&text)?;
         }
-        match terminators {
+
+        match terminator {
             None => Ok(text),
-            Some(_) => Err("syntax error: missing '}'".to_owned()),
+            Some(_) => Err(ExpandError::MissingBrace),
         }
     }
 
-    fn expand_heredoc(&mut self) -> Result<String, String> {
+    fn expand_heredoc(&mut self) -> Result<String, ExpandError> {
         let mut text = String::new();
         while let Some(ch) = self.chars.next() {
             match ch {
                 '$' => text.push_str(&self.expand_variable()?),
-                _ if ch == self.escape => {
-                    let is_escapable = |next: &char| ['$', self.escape].contains(next);
-                    text.push(self.chars.next_if(is_escapable).unwrap_or(ch));
-                }
+                _ if ch == self.escape => text.push(self.read_escaped(&['$', self.escape])),
                 _ => text.push(ch),
             }
             check_length(&text)?;
@@ -126,69 +161,71 @@ impl Expander<'_> {
         Ok(text)
     }
 
-    fn read_single_quoted(&mut self, text: &mut String) -> Result<(), String> {
+    fn read_single_quoted(&mut self, text: &mut String) -> Result<(), ExpandError> {
         for ch in self.chars.by_ref() {
             match ch {
                 '\'' => return Ok(()),
                 _ => text.push(ch),
             }
         }
-        Err("unexpected end of statement while looking for matching single-quote".to_owned())
+        Err(ExpandError::UnclosedSingleQuote)
     }
 
-    fn read_double_quoted(&mut self, text: &mut String) -> Result<(), String> {
+    fn read_double_quoted(&mut self, text: &mut String) -> Result<(), ExpandError> {
         while let Some(ch) = self.chars.next() {
             match ch {
                 '"' => return Ok(()),
                 '$' => text.push_str(&self.expand_variable()?),
-                _ if ch == self.escape => {
-                    // Inside double quotes, only these characters can be escaped. Before any other, the escape character
-                    // is literal.
-                    let is_escapable = |next: &char| ['"', '$', self.escape].contains(next);
-                    text.push(self.chars.next_if(is_escapable).unwrap_or(ch));
-                }
+                _ if ch == self.escape => text.push(self.read_escaped(&['"', '$', self.escape])),
                 _ => text.push(ch),
             }
             check_length(text)?;
         }
-        Err("unexpected end of statement while looking for matching double-quote".to_owned())
+        Err(ExpandError::UnclosedDoubleQuote)
+    }
+
+    /// Reads the character after an escape character if it is `escapable`. Before any other
+    /// character, the escape character stands for itself.
+    fn read_escaped(&mut self, escapable: &[char]) -> char {
+        self.chars.next_if(|next| escapable.contains(next)).unwrap_or(self.escape)
     }
 
     /// Expands the variable reference following a `$`.
-    fn expand_variable(&mut self) -> Result<String, String> {
+    fn expand_variable(&mut self) -> Result<String, ExpandError> {
         if self.chars.next_if_eq(&'{').is_none() {
             let name = self.parse_name();
             let value = (self.lookup)(&name).unwrap_or_default();
             self.budget.charge(value.len())?;
             return Ok(if name.is_empty() { "$".to_owned() } else { value });
         }
+
         let name = self.parse_name();
         if name.is_empty() {
-            return Err("syntax error: bad substitution".to_owned());
+            return Err(ExpandError::BadSubstitution);
         }
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(format!("variable nesting exceeds the maximum depth of {MAX_DEPTH}"));
+            return Err(ExpandError::TooDeep);
         }
+
         let value = (self.lookup)(&name);
         // Charge for the value even if the modifier discards it, then for any bytes that the modifier adds.
         let length = value.as_ref().map_or(0, String::len);
         self.budget.charge(length)?;
         let modified = self.apply_modifier(&name, value)?;
         self.budget.charge(modified.len().saturating_sub(length))?;
+
         self.depth -= 1;
         Ok(modified)
     }
 
     /// Reads a variable name. As in a shell, a name that starts with a digit contains only digits.
     fn parse_name(&mut self) -> String {
-        let is_name_char = |ch: &char| ch.is_ascii_alphanumeric() || *ch == '_';
         let Some(first) = self.chars.next_if(is_name_char) else { return String::new() };
+        let continues_name =
+            if first.is_ascii_digit() { char::is_ascii_digit } else { is_name_char };
+
         let mut name = first.to_string();
-        let continues_name = |ch: &char| match first.is_ascii_digit() {
-            true => ch.is_ascii_digit(),
-            false => is_name_char(ch),
-        };
         while let Some(ch) = self.chars.next_if(continues_name) {
             name.push(ch);
         }
@@ -196,78 +233,76 @@ impl Expander<'_> {
     }
 
     /// Parses the remainder of `${…}` and applies its modifier to `value`.
-    fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, String> {
-        let unsupported = |modifier| format!("unsupported modifier ({modifier}) in substitution");
-        let first = self.chars.next().ok_or("syntax error: missing '}'")?;
-        match first {
+    fn apply_modifier(&mut self, name: &str, value: Option<String>) -> Result<String, ExpandError> {
+        let modifier = self.chars.next().ok_or(ExpandError::MissingBrace)?;
+        match modifier {
             '}' => Ok(value.unwrap_or_default()),
+            '-' | '+' | '?' => self.apply_conditional(modifier, name, value),
             ':' => {
-                let operator = self.chars.next().ok_or("syntax error: missing '}'")?;
-                let value = value.filter(|value| !value.is_empty());
-                self.apply_conditional(operator, name, value)
-                    .unwrap_or_else(|| Err(unsupported(format!(":{operator}"))))
+                let operator = self.chars.next().ok_or(ExpandError::MissingBrace)?;
+                if !matches!(operator, '-' | '+' | '?') {
+                    return Err(ExpandError::UnsupportedModifier(format!(":{operator}")));
+                }
+                // With the colon, an empty variable counts as unset.
+                self.apply_conditional(operator, name, value.filter(|value| !value.is_empty()))
             }
             '#' | '%' => {
-                let is_longest = self.chars.next_if_eq(&first).is_some();
-                let pattern = self.expand_until(Some(&['}']))?;
-                trim_match(&value.unwrap_or_default(), &pattern, first == '#', is_longest)
+                let is_prefix = modifier == '#';
+                let is_longest = self.chars.next_if_eq(&modifier).is_some();
+                let pattern = self.expand_until(Some('}'))?;
+                trim_match(&value.unwrap_or_default(), &pattern, is_prefix, is_longest)
             }
             '/' => {
                 let replace_all = self.chars.next_if_eq(&'/').is_some();
-                let pattern = self.expand_until(Some(&['/']))?;
-                let replacement = self.expand_until(Some(&['}']))?;
+                let pattern = self.expand_until(Some('/'))?;
+                let replacement = self.expand_until(Some('}'))?;
                 replace_matches(&value.unwrap_or_default(), &pattern, &replacement, replace_all)
             }
-            _ => self
-                .apply_conditional(first, name, value)
-                .unwrap_or_else(|| Err(unsupported(first.to_string()))),
+            _ => Err(ExpandError::UnsupportedModifier(modifier.to_string())),
         }
     }
 
-    /// Applies the `-`, `+` or `?` operator. Returns `None` for any other operator.
+    /// Reads the operand of `operator`, which is `-`, `+` or `?`, and applies it to `value`.
     fn apply_conditional(
         &mut self,
         operator: char,
         name: &str,
         value: Option<String>,
-    ) -> Option<Result<String, String>> {
-        if !['-', '+', '?'].contains(&operator) {
-            return None;
-        }
-        let operand = match self.expand_until(Some(&['}'])) {
-            Ok(operand) => operand,
-            error => return Some(error),
-        };
-        Some(match (operator, value) {
-            ('-', value) => Ok(value.unwrap_or(operand)),
-            ('+', value) => Ok(value.map(|_| operand).unwrap_or_default()),
+    ) -> Result<String, ExpandError> {
+        let operand = self.expand_until(Some('}'))?;
+        match (operator, value) {
+            ('+', Some(_)) | ('-', None) => Ok(operand),
+            ('+', None) => Ok(String::new()),
             (_, Some(value)) => Ok(value),
-            (_, None) if operand.is_empty() => Err(format!("{name}: not allowed to be unset")),
-            (_, None) => Err(format!("{name}: {operand}")),
-        })
+            (_, None) if operand.is_empty() => Err(ExpandError::Unset { name: name.to_owned() }),
+            (_, None) => {
+                Err(ExpandError::UnsetWithMessage { name: name.to_owned(), message: operand })
+            }
+        }
     }
 }
 
-fn check_length(text: &str) -> Result<(), String> {
-    match text.len() {
-        0..=MAX_EXPANDED_LEN => Ok(()),
-        _ => Err(format!("expanded value is longer than {MAX_EXPANDED_LEN} bytes")),
-    }
+fn is_name_char(ch: &char) -> bool {
+    ch.is_ascii_alphanumeric() || *ch == '_'
 }
 
-/// Compiles a substitution pattern. The value and the pattern are both limited in length because matching time is
-/// proportional to their product.
-fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, String> {
+fn check_length(text: &str) -> Result<(), ExpandError> {
+    if text.len() > MAX_EXPANDED_LEN {
+        return Err(ExpandError::TooLong);
+    }
+    Ok(())
+}
+
+/// Compiles a substitution pattern. The value and the pattern are both limited in length because
+/// matching time is proportional to their product.
+fn compile_pattern(value: &str, pattern: &str) -> Result<Glob, ExpandError> {
     if value.len() > MAX_MATCH_INPUT_LEN {
-        return Err(format!(
-            "pattern substitution is not supported for values longer than {MAX_MATCH_INPUT_LEN} \
-             bytes"
-        ));
+        return Err(ExpandError::MatchInputTooLong);
     }
     if pattern.len() > MAX_PATTERN_LEN {
-        return Err(format!("substitution pattern has more than {MAX_PATTERN_LEN} bytes"));
+        return Err(ExpandError::PatternTooLong);
     }
-    Glob::parse_text_pattern(pattern)
+    Ok(Glob::parse_text_pattern(pattern)?)
 }
 
 /// Removes the shortest or longest prefix or suffix of `value` that matches `pattern`.
@@ -276,15 +311,18 @@ fn trim_match(
     pattern: &str,
     is_prefix: bool,
     is_longest: bool,
-) -> Result<String, String> {
+) -> Result<String, ExpandError> {
     let pattern = compile_pattern(value, pattern)?;
-    let match_lengths = match is_prefix {
-        true => pattern.matching_prefix_lengths(value.chars()),
-        false => pattern.reversed().matching_prefix_lengths(value.chars().rev()),
+    let match_lengths = if is_prefix {
+        pattern.matching_prefix_lengths(value.chars())
+    } else {
+        pattern.reversed().matching_prefix_lengths(value.chars().rev())
     };
+
     let selected = if is_longest { match_lengths.last() } else { match_lengths.first() };
     let length = selected.copied().unwrap_or(0);
-    Ok(if is_prefix { &value[length..] } else { &value[..value.len() - length] }.to_owned())
+    let remainder = if is_prefix { &value[length..] } else { &value[..value.len() - length] };
+    Ok(remainder.to_owned())
 }
 
 /// Replaces the first match of `pattern` in `value`, or all matches. Matching is greedy.
@@ -293,27 +331,33 @@ fn replace_matches(
     pattern: &str,
     replacement: &str,
     replace_all: bool,
-) -> Result<String, String> {
+) -> Result<String, ExpandError> {
     let pattern = compile_pattern(value, pattern)?;
+
     // Find where matches start in one reverse pass, as distances from the end of the value. Attempting a match at every
     // offset would take quadratic time.
     let suffix_lengths =
         pattern.reversed().unanchored().matching_prefix_lengths(value.chars().rev());
-    let (mut output, mut copied_until) = (String::new(), 0);
+
+    let mut output = String::new();
+    let mut copied_until = 0;
     for start in suffix_lengths.iter().rev().map(|length| value.len() - length) {
-        let longest =
-            || pattern.matching_prefix_lengths(value[start..].chars()).last().copied().unwrap_or(0);
-        let length = if start < copied_until { 0 } else { longest() };
-        if length > 0 {
-            output.push_str(&value[copied_until..start]);
-            output.push_str(replacement);
-            check_length(&output)?;
-            copied_until = start + length;
-            if !replace_all {
-                break;
-            }
+        // This match starts inside the one that was just replaced.
+        if start < copied_until {
+            continue;
+        }
+        let lengths = pattern.matching_prefix_lengths(value[start..].chars());
+        let Some(&length @ 1..) = lengths.last() else { continue };
+
+        output.push_str(&value[copied_until..start]);
+        output.push_str(replacement);
+        check_length(&output)?;
+        copied_until = start + length;
+        if !replace_all {
+            break;
         }
     }
+
     Ok(output + &value[copied_until..])
 }
 
@@ -371,7 +415,7 @@ mod tests {
             ("'a", "single-quote"),
             ("\"a", "double-quote"),
         ] {
-            let error = expand(text, '\\', &lookup_var).unwrap_err();
+            let error = expand(text, '\\', &lookup_var).unwrap_err().to_string();
             assert!(error.contains(reason), "{text}: {error}");
         }
         assert!(expand(&"${x:-".repeat(100_000), '\\', &lookup_var).is_err());
@@ -383,12 +427,20 @@ mod tests {
         );
         let long_pattern = format!("${{path//{}/x}}", "*a".repeat(200));
         assert!(
-            expand(&long_pattern, '\\', &lookup_var).unwrap_err().contains("more than 256 bytes")
+            expand(&long_pattern, '\\', &lookup_var)
+                .unwrap_err()
+                .to_string()
+                .contains("more than 256 bytes")
         );
         let long_replacement = format!("${{path//?/{}}}", "x".repeat(300 << 10));
-        assert!(expand(&long_replacement, '\\', &lookup_var).unwrap_err().contains("longer than"));
+        assert!(
+            expand(&long_replacement, '\\', &lookup_var)
+                .unwrap_err()
+                .to_string()
+                .contains("longer than")
+        );
         let long = |_: &str| Some("x".repeat(600 << 10));
-        assert!(expand("$a$a", '\\', &long).unwrap_err().contains("longer than"));
+        assert!(expand("$a$a", '\\', &long).unwrap_err().to_string().contains("longer than"));
     }
 
     #[test]
@@ -399,7 +451,7 @@ mod tests {
                 let file = format!("FROM a\n{line}{}", arg.repeat(20));
                 let file = crate::Dockerfile::parse(&file).unwrap();
                 let instruction = file.stages[0].steps[0].instruction.clone();
-                let error = instruction.expand('\\', &lookup).map(drop).unwrap_err();
+                let error = instruction.expand('\\', &lookup).map(drop).unwrap_err().to_string();
                 assert!(error.contains("variables exceed"), "{line}{arg}: {error}");
             }
         }

@@ -1,14 +1,14 @@
 //! Parser for a complete Dockerfile.
 
-use crate::ParseError;
+use crate::error::{ParseError, ParseErrorKind};
 use crate::instruction::{Argument, Instruction};
 use crate::lines::{self, Line};
-use crate::parse;
+use crate::parse::{self, InstructionError};
 
 /// Maximum number of instructions per file. Generated Dockerfiles contain a few hundred.
-const MAX_STEPS: usize = 5000;
+pub(crate) const MAX_STEPS: usize = 5000;
 /// Maximum number of stages. Each stage's configuration is retained until the build finishes.
-const MAX_STAGES: usize = 1000;
+pub(crate) const MAX_STAGES: usize = 1000;
 /// Number of context lines printed before and after an error.
 const CONTEXT_LINES: usize = 3;
 
@@ -52,48 +52,44 @@ impl Dockerfile {
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let lines::Lines { escape, lines } = lines::parse(text)?;
         if let Some(line) = lines.get(MAX_STEPS) {
-            let message = format!("too many instructions: more than {MAX_STEPS}");
-            return Err(ParseError::new(line.line_range.0, message));
+            return Err(ParseError::new(line.line_range.0, ParseErrorKind::TooManySteps));
         }
+
         let mut file = Self { escape, arguments: Vec::new(), stages: Vec::new() };
         for line in &lines {
             let number = line.line_range.0;
-            if parse::split_keyword(&line.text).0 == "FROM" {
+            let (keyword, rest) = parse::split_keyword(&line.text);
+            if keyword == "FROM" {
                 if file.stages.len() == MAX_STAGES {
-                    return Err(ParseError::new(
-                        number,
-                        format!("too many build stages: more than {MAX_STAGES}"),
-                    ));
+                    return Err(ParseError::new(number, ParseErrorKind::TooManyStages));
                 }
-                let stage = parse_stage(line, escape)
-                    .map_err(|message| ParseError::new(number, message))?;
+                let stage = parse_stage(line, rest, escape)
+                    .map_err(|error| ParseError::new(number, error))?;
                 file.stages.push(stage);
                 continue;
             }
+
             let step = parse_step(line, escape)?;
             match (file.stages.last_mut(), step.instruction) {
                 (Some(stage), instruction) => stage.steps.push(Step { instruction, ..step }),
                 (None, Instruction::Arg(arguments)) => file.arguments.extend(arguments),
-                (None, _) => {
-                    let message =
-                        "no build stage in current context: the first instruction must be FROM";
-                    return Err(ParseError::new(number, message));
-                }
+                (None, _) => return Err(ParseError::new(number, ParseErrorKind::NoStage)),
             }
         }
-        match file.stages.is_empty() {
-            true => Err(ParseError::new(1, "file with no instructions")),
-            false => Ok(file),
+
+        if file.stages.is_empty() {
+            return Err(ParseError::new(1, ParseErrorKind::NoInstructions));
         }
+        Ok(file)
     }
 }
 
 /// Parses an `ONBUILD` trigger inherited from a base image. `line` is the line that references the image.
 pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
-    let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.message))?;
+    let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.kind))?;
     match parsed.lines.as_slice() {
         [single] => parse_step(&Line { line_range: (line, line), ..single.clone() }, parsed.escape),
-        _ => Err(ParseError::new(line, format!("invalid ONBUILD trigger: {text}"))),
+        _ => Err(ParseError::new(line, ParseErrorKind::InvalidTrigger(text.to_owned()))),
     }
 }
 
@@ -102,6 +98,7 @@ pub fn excerpt(text: &str, file_name: &str, (first, last): (usize, usize)) -> St
     let mut output = format!("{file_name}:{first}\n--------------------\n");
     let start = first.saturating_sub(CONTEXT_LINES).max(1);
     let end = last.min(first.saturating_add(CONTEXT_LINES * 4)) + CONTEXT_LINES;
+
     for (index, line) in text.lines().enumerate().take(end).skip(start - 1) {
         let number = index + 1;
         let marker = if (first..=last).contains(&number) { ">>>" } else { "   " };
@@ -113,43 +110,47 @@ pub fn excerpt(text: &str, file_name: &str, (first, last): (usize, usize)) -> St
 
 fn parse_step(line: &Line, escape: char) -> Result<Step, ParseError> {
     let instruction = parse::instruction(line, escape)
-        .map_err(|message| ParseError::new(line.line_range.0, message))?;
+        .map_err(|error| ParseError::new(line.line_range.0, error))?;
     Ok(Step { lines: line.line_range, text: line.text.clone(), instruction })
 }
 
-/// Parses `FROM [--platform=P] BASE [AS NAME]`.
-fn parse_stage(line: &Line, escape: char) -> Result<Stage, String> {
-    let (mut flags, rest) = parse::split_flags(parse::split_keyword(&line.text).1, escape)?;
+/// Parses `FROM [--platform=P] BASE [AS NAME]`. `arguments` is the text after the keyword.
+fn parse_stage(line: &Line, arguments: &str, escape: char) -> Result<Stage, InstructionError> {
+    let (mut flags, rest) = parse::split_flags(arguments, escape)?;
     let platform = flags.take("platform");
-    if !flags.0.is_empty() {
-        return Err(flags.unknown_flag_error("FROM"));
-    }
+    flags.ensure_empty("FROM")?;
+
     let args: Vec<&str> = rest.split_whitespace().collect();
     let (base, name) = match args.as_slice() {
         [base] => (*base, None),
         [base, keyword, name] if keyword.eq_ignore_ascii_case("as") => {
             (*base, Some(parse_stage_name(name)?))
         }
-        _ => return Err("FROM requires either one or three arguments".to_owned()),
+        _ => return Err(InstructionError::FromArguments),
     };
-    let (text, base) = (line.text.clone(), base.to_owned());
-    Ok(Stage { line: line.line_range.0, text, name, base, platform, steps: Vec::new() })
+
+    Ok(Stage {
+        line: line.line_range.0,
+        text: line.text.clone(),
+        name,
+        base: base.to_owned(),
+        platform,
+        steps: Vec::new(),
+    })
 }
 
-fn parse_stage_name(name: &str) -> Result<String, String> {
+fn parse_stage_name(name: &str) -> Result<String, InstructionError> {
     let name = name.to_ascii_lowercase();
+    if name == "scratch" || name == "context" {
+        return Err(InstructionError::ReservedStageName(name));
+    }
+
     let is_valid = name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_.".contains(ch));
-    match name.as_str() {
-        "scratch" | "context" => {
-            Err(format!("invalid name for build stage: \"{name}\" is reserved"))
-        }
-        _ if !is_valid => Err(format!(
-            "invalid name for build stage: \"{name}\", name can't start with a number or contain \
-             symbols"
-        )),
-        _ => Ok(name),
+    if !is_valid {
+        return Err(InstructionError::InvalidStageName(name));
     }
+    Ok(name)
 }
 
 #[cfg(test)]
@@ -181,7 +182,7 @@ mod tests {
         ] {
             let error = Dockerfile::parse(text).unwrap_err();
             assert_eq!(error.line, line, "{text}");
-            assert!(error.message.contains(expected), "{error}");
+            assert!(error.kind.to_string().contains(expected), "{error}");
         }
     }
 

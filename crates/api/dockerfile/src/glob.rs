@@ -5,6 +5,13 @@
 
 use std::str::Chars;
 
+/// A pattern with an unterminated character class.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("syntax error in pattern {pattern}")]
+pub struct GlobError {
+    pattern: String,
+}
+
 /// A compiled glob pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<Token>);
@@ -30,12 +37,12 @@ enum Token {
 
 impl Glob {
     /// Parses a path pattern, in which `*` does not match `/`.
-    pub fn parse_path_pattern(text: &str) -> Result<Self, String> {
+    pub fn parse_path_pattern(text: &str) -> Result<Self, GlobError> {
         Self::parse(text, true)
     }
 
     /// Parses a string pattern, in which `*` matches any character.
-    pub fn parse_text_pattern(text: &str) -> Result<Self, String> {
+    pub fn parse_text_pattern(text: &str) -> Result<Self, GlobError> {
         Self::parse(text, false)
     }
 
@@ -44,8 +51,9 @@ impl Glob {
         text.contains(['*', '?', '['])
     }
 
-    fn parse(text: &str, is_path: bool) -> Result<Self, String> {
-        let (mut tokens, mut rest) = (Vec::new(), text.chars());
+    fn parse(text: &str, is_path: bool) -> Result<Self, GlobError> {
+        let mut tokens = Vec::new();
+        let mut rest = text.chars();
         while let Some(ch) = rest.next() {
             let token = match ch {
                 '*' if !is_path => Token::AnySequence,
@@ -61,8 +69,9 @@ impl Glob {
                 }
                 '*' => Token::AnyInComponent,
                 '?' => Token::AnyChar,
-                '[' => parse_class(&mut rest)
-                    .ok_or_else(|| format!("syntax error in pattern {text}"))?,
+                '[' => {
+                    parse_class(&mut rest).ok_or_else(|| GlobError { pattern: text.to_owned() })?
+                }
                 '\\' => Token::Literal(rest.next().unwrap_or('\\')),
                 ch => Token::Literal(ch),
             };
@@ -78,16 +87,24 @@ impl Glob {
 
     /// Returns the byte lengths of all matching prefixes of the input, shortest first.
     pub fn matching_prefix_lengths(&self, chars: impl Iterator<Item = char>) -> Vec<usize> {
-        let mut active_states = vec![false; self.0.len() + 1];
+        // State `n` is active if the first `n` tokens match the input so far.
+        let final_state = self.0.len();
+        let mut active_states = vec![false; final_state + 1];
         self.activate(&mut active_states, 0);
-        let (mut lengths, mut length) = (Vec::new(), 0);
-        lengths.extend(active_states[self.0.len()].then_some(0));
+
+        let mut lengths = Vec::new();
+        if active_states[final_state] {
+            lengths.push(0);
+        }
+
+        let mut length = 0;
         let mut next_states = active_states.clone();
         for ch in chars {
             next_states.fill(false);
-            for (state, token) in
-                self.0.iter().enumerate().filter(|(state, _)| active_states[*state])
-            {
+            for (state, token) in self.0.iter().enumerate() {
+                if !active_states[state] {
+                    continue;
+                }
                 if token.can_repeat(ch) {
                     self.activate(&mut next_states, state);
                 }
@@ -96,8 +113,9 @@ impl Glob {
                 }
             }
             std::mem::swap(&mut active_states, &mut next_states);
+
             length += ch.len_utf8();
-            if active_states[self.0.len()] {
+            if active_states[final_state] {
                 lengths.push(length);
             } else if !active_states.contains(&true) {
                 break;
@@ -163,6 +181,7 @@ fn parse_class(rest: &mut Chars<'_>) -> Option<Token> {
     if is_negated {
         rest.next();
     }
+
     let mut ranges = Vec::new();
     loop {
         let first = match rest.next()? {
@@ -170,6 +189,7 @@ fn parse_class(rest: &mut Chars<'_>) -> Option<Token> {
             '\\' => rest.next()?,
             ch => ch,
         };
+
         let mut last = first;
         if rest.as_str().starts_with('-') && !rest.as_str().starts_with("-]") {
             rest.next();

@@ -1,9 +1,18 @@
 //! `.dockerignore` support: excludes files from the build context.
 
-use crate::glob::Glob;
+use crate::glob::{Glob, GlobError};
 
 /// Maximum number of patterns per file. Every path is matched against all patterns.
 const MAX_PATTERNS: usize = 10_000;
+
+/// An invalid list of exclusion patterns.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IgnoreError {
+    #[error("too many patterns: more than {MAX_PATTERNS}")]
+    TooManyPatterns,
+    #[error(transparent)]
+    Pattern(#[from] GlobError),
+}
 
 /// A set of exclusion patterns. The last pattern that matches a path or one of its parent directories takes precedence.
 #[derive(Debug, Clone, Default)]
@@ -16,26 +25,40 @@ struct Rule {
     is_exception: bool,
 }
 
+impl Rule {
+    /// Returns whether the pattern matches `path` or one of its parent directories.
+    fn matches(&self, path: &str) -> bool {
+        let match_ends = self.pattern.matching_prefix_lengths(path.chars());
+        match_ends.iter().any(|&end| end == path.len() || path[end..].starts_with('/'))
+    }
+}
+
 impl Ignore {
     /// Parses a `.dockerignore` file. Lines starting with `#` are comments.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, IgnoreError> {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         Self::from_patterns(text.lines().filter(|line| !line.starts_with('#')))
     }
 
     /// Creates a matcher from individual patterns.
-    pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+    pub fn from_patterns<'a>(
+        patterns: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Self, IgnoreError> {
         let mut rules = Vec::new();
         for line in patterns {
             let line = line.trim();
-            let (is_exception, path) =
-                line.strip_prefix('!').map_or((false, line), |path| (true, path.trim()));
+            let (is_exception, path) = match line.strip_prefix('!') {
+                Some(path) => (true, path.trim()),
+                None => (false, line),
+            };
+
             let path = normalize_path(path);
             if path.is_empty() {
                 continue;
             }
+
             if rules.len() == MAX_PATTERNS {
-                return Err(format!("too many patterns: more than {MAX_PATTERNS}"));
+                return Err(IgnoreError::TooManyPatterns);
             }
             rules.push(Rule { pattern: Glob::parse_path_pattern(&path)?, is_exception });
         }
@@ -50,13 +73,8 @@ impl Ignore {
     /// Returns whether `path`, relative to the build context, is excluded.
     pub fn is_ignored(&self, path: &str) -> bool {
         let path = normalize_path(path);
-        // A pattern that matches a directory also matches its contents.
-        let is_component_end =
-            |end: &usize| path[*end..].is_empty() || path[*end..].starts_with('/');
-        let is_match = |rule: &&Rule| {
-            rule.pattern.matching_prefix_lengths(path.chars()).iter().any(is_component_end)
-        };
-        self.0.iter().rev().find(is_match).is_some_and(|rule| !rule.is_exception)
+        let last_match = self.0.iter().rfind(|rule| rule.matches(&path));
+        last_match.is_some_and(|rule| !rule.is_exception)
     }
 }
 

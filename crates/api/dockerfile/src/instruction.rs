@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::expand::{Budget, Lookup};
+use crate::expand::{Budget, ExpandError, Lookup};
 use crate::lines::Heredoc;
 
 /// A Dockerfile instruction. `FROM` is represented by [`crate::Stage`] instead.
@@ -99,12 +99,13 @@ pub struct Healthcheck {
 
 impl Instruction {
     /// Expands variables in the arguments. Commands are left unchanged because the shell expands them.
-    pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, String> {
+    pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, ExpandError> {
         let budget = Budget::default();
-        let expand_in_place = |text: &mut String| -> Result<(), String> {
+        let expand_in_place = |text: &mut String| -> Result<(), ExpandError> {
             *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
+
         match &mut self {
             Self::Add(copy) | Self::Copy(copy) => copy.expand(escape, lookup, &budget)?,
             Self::Arg(_) | Self::Cmd(_) | Self::Entrypoint(_) | Self::Healthcheck(_) => {}
@@ -116,8 +117,12 @@ impl Instruction {
             }
             Self::Expose(values) => {
                 values.iter_mut().try_for_each(expand_in_place)?;
-                *values =
-                    values.iter().flat_map(|t| t.split_whitespace()).map(str::to_owned).collect();
+                // A variable may hold several ports.
+                *values = values
+                    .iter()
+                    .flat_map(|ports| ports.split_whitespace())
+                    .map(str::to_owned)
+                    .collect();
             }
             Self::Volume(values) => values.iter_mut().try_for_each(expand_in_place)?,
             Self::Run(run) => run.mounts.iter_mut().try_for_each(expand_in_place)?,
@@ -137,21 +142,28 @@ impl Argument {
         escape: char,
         lookup: Lookup<'_>,
         budget: &Budget,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, ExpandError> {
         self.default.as_ref().map(|text| budget.expand(text, escape, lookup)).transpose()
     }
 }
 
 impl CopySpec {
-    fn expand(&mut self, escape: char, lookup: Lookup<'_>, budget: &Budget) -> Result<(), String> {
-        let expand_in_place = |text: &mut String| -> Result<(), String> {
+    fn expand(
+        &mut self,
+        escape: char,
+        lookup: Lookup<'_>,
+        budget: &Budget,
+    ) -> Result<(), ExpandError> {
+        let expand_in_place = |text: &mut String| -> Result<(), ExpandError> {
             *text = budget.expand(text, escape, lookup)?;
             Ok(())
         };
+
         expand_in_place(&mut self.target)?;
         let flags = [&mut self.chown, &mut self.chmod, &mut self.checksum];
         flags.into_iter().flatten().try_for_each(expand_in_place)?;
         self.exclude.iter_mut().try_for_each(expand_in_place)?;
+
         for source in &mut self.sources {
             match source {
                 Source::Path(path) => expand_in_place(path)?,

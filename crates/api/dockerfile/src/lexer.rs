@@ -25,13 +25,16 @@ impl Iterator for Tokens<'_> {
 
     fn next(&mut self) -> Option<String> {
         self.rest = self.rest.as_str().trim_start().chars();
-        let (mut token, mut quote) = (String::new(), None);
+
+        let mut token = String::new();
+        let mut quote = None;
         while let Some(ch) = self.rest.next() {
             if ch == self.escape && quote != Some('\'') {
                 token.push(ch);
                 token.extend(self.rest.next());
                 continue;
             }
+
             match quote {
                 None if ch.is_whitespace() => return Some(token),
                 None if ch == '"' || ch == '\'' => quote = Some(ch),
@@ -40,6 +43,7 @@ impl Iterator for Tokens<'_> {
             }
             token.push(ch);
         }
+
         (!token.is_empty()).then_some(token)
     }
 }

@@ -18,11 +18,12 @@ mod plan;
 #[cfg(test)]
 mod properties;
 
-pub use error::ParseError;
-pub use expand::{Budget, Lookup, expand};
+pub use error::{ParseError, ParseErrorKind};
+pub use expand::{Budget, ExpandError, Lookup, expand};
 pub use file::{Dockerfile, Stage, Step, excerpt, parse_trigger};
-pub use glob::Glob;
-pub use ignore::Ignore;
+pub use glob::{Glob, GlobError};
+pub use ignore::{Ignore, IgnoreError};
 pub use instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, Run, Source};
 pub use lines::Heredoc;
+pub use parse::InstructionError;
 pub use plan::{Base, Plan, PlannedStage};

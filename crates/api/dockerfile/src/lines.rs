@@ -1,13 +1,13 @@
 //! Groups physical lines into logical lines, handling line continuations and `<<NAME` heredocs.
 
-use crate::ParseError;
+use crate::error::{ParseError, ParseErrorKind};
 use crate::lexer::tokenize;
 
 /// Maximum Dockerfile size in bytes. Typical files are a few kilobytes, but heredocs can be larger.
-const MAX_FILE_SIZE: usize = 4 << 20;
+pub(crate) const MAX_FILE_SIZE: usize = 4 << 20;
 
 /// Maximum number of heredocs per instruction.
-const MAX_HEREDOCS: usize = 1000;
+pub(crate) const MAX_HEREDOCS: usize = 1000;
 
 /// A logical line: the source text of one instruction without comments and line continuations.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,10 +41,11 @@ pub struct Lines {
 /// Splits a Dockerfile into logical lines.
 pub fn parse(text: &str) -> Result<Lines, ParseError> {
     if text.len() > MAX_FILE_SIZE {
-        return Err(ParseError::new(1, format!("file is longer than {MAX_FILE_SIZE} bytes")));
+        return Err(ParseError::new(1, ParseErrorKind::FileTooLarge));
     }
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let escape = parse_directives(text)?;
+
     let mut input = text.lines().enumerate();
     let mut lines = Vec::new();
     while let Some((index, first_line)) = input.next() {
@@ -52,6 +53,8 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
         if first_line.is_empty() || first_line.starts_with('#') {
             continue;
         }
+
+        // Join the continuation lines. Blank lines and comments between them are skipped.
         let (mut text, mut is_continued) = strip_continuation(first_line, escape);
         let mut last_index = index;
         while is_continued && let Some((index, next)) = input.next() {
@@ -63,16 +66,21 @@ pub fn parse(text: &str) -> Result<Lines, ParseError> {
             text.push_str(&continuation);
             is_continued = continues;
         }
+
+        // The bodies of the heredocs follow the instruction in the order of their markers.
         let mut heredocs = find_heredocs(&text, escape);
         if heredocs.len() > MAX_HEREDOCS {
-            let message = format!("too many heredocs: more than {MAX_HEREDOCS}");
-            return Err(ParseError::new(index + 1, message));
+            return Err(ParseError::new(index + 1, ParseErrorKind::TooManyHeredocs));
         }
         for heredoc in &mut heredocs {
             last_index = read_heredoc(heredoc, &mut input).ok_or_else(|| {
-                ParseError::new(index + 1, format!("unterminated heredoc {}", heredoc.delimiter))
+                ParseError::new(
+                    index + 1,
+                    ParseErrorKind::UnterminatedHeredoc(heredoc.delimiter.clone()),
+                )
             })?;
         }
+
         let text = text.trim_end().to_owned();
         lines.push(Line { line_range: (index + 1, last_index + 1), text, heredocs });
     }
@@ -96,26 +104,28 @@ fn parse_directives(text: &str) -> Result<char, ParseError> {
     for (index, line) in text.lines().enumerate() {
         let directive = line.trim().strip_prefix('#').and_then(|rest| rest.split_once('='));
         let Some((name, value)) = directive else { break };
-        let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
-        let error = |text: String| Err(ParseError::new(index + 1, text));
+        let name = name.trim().to_ascii_lowercase();
+        let value = value.trim();
         if seen.contains(&name) {
-            return error(format!("only one {name} parser directive can be used"));
+            return Err(ParseError::new(index + 1, ParseErrorKind::DuplicateDirective(name)));
         }
+
         match name.as_str() {
-            "escape" => match value {
-                "\\" | "`" => escape = value.chars().next().unwrap_or('\\'),
-                _ => {
-                    return error(format!("invalid escape token '{value}' does not match ` or \\"));
-                }
-            },
+            "escape" if value == "\\" => escape = '\\',
+            "escape" if value == "`" => escape = '`',
+            "escape" => {
+                let kind = ParseErrorKind::InvalidEscape(value.to_owned());
+                return Err(ParseError::new(index + 1, kind));
+            }
             "syntax" if !is_supported_frontend(value) => {
-                let hint = "only the docker/dockerfile frontend is available";
-                return error(format!("syntax {value} is not supported: {hint}"));
+                let kind = ParseErrorKind::UnsupportedFrontend(value.to_owned());
+                return Err(ParseError::new(index + 1, kind));
             }
             "syntax" | "check" => {}
             // An unknown directive is a comment and terminates directive parsing.
             _ => break,
         }
+
         seen.push(name);
     }
     Ok(escape)
@@ -135,6 +145,7 @@ fn find_heredocs(text: &str, escape: char) -> Vec<Heredoc> {
     if keyword == "ONBUILD" {
         keyword = tokens.next().unwrap_or_default().to_ascii_uppercase();
     }
+
     if !["RUN", "COPY", "ADD"].contains(&keyword.as_str()) {
         return Vec::new();
     }
@@ -147,6 +158,7 @@ fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     let quoted = rest.strip_prefix("<<")?;
     let quoted = quoted.strip_prefix('-').unwrap_or(quoted);
     let delimiter: String = quoted.chars().filter(|ch| !['"', '\'', '\\'].contains(ch)).collect();
+
     let is_valid = !delimiter.is_empty() && !delimiter.contains('<');
     is_valid.then(|| Heredoc {
         expands_variables: delimiter == quoted,
@@ -204,7 +216,7 @@ mod tests {
         assert_eq!(heredocs, [("A", "$a\n", true), ("B", "#b\n", false)]);
         assert_eq!(parse("\nRUN <<A\nx").unwrap_err().line, 2);
         let many = format!("COPY {} /x/", "<<A ".repeat(1001));
-        assert!(parse(&many).unwrap_err().message.contains("more than 1000"));
+        assert!(parse(&many).unwrap_err().kind.to_string().contains("more than 1000"));
         assert!(parse("RUN echo '<<A' 1 <<<b").unwrap().lines[0].heredocs.is_empty());
     }
 

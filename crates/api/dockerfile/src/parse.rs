@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::glob::Glob;
+use crate::glob::{Glob, GlobError};
 use crate::instruction::{Argument, Command, CopySpec, Healthcheck, Instruction, Run, Source};
 use crate::lexer::tokenize;
 use crate::lines::{Heredoc, Line};
@@ -14,44 +14,116 @@ const REPEATABLE_FLAGS: [&str; 2] = ["mount", "exclude"];
 /// Maximum number of arguments per instruction.
 const MAX_ARGS: usize = 100_000;
 
+/// An invalid instruction. A `keyword` is the name of the instruction in uppercase.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InstructionError {
+    #[error("unknown instruction: {keyword}")]
+    Unknown { keyword: String },
+    #[error("{keyword} requires at least one argument")]
+    NoArguments { keyword: String },
+    #[error("{keyword} has more than {MAX_ARGS} arguments")]
+    TooManyArguments { keyword: String },
+    #[error("JSON array must contain only strings, not {0}")]
+    NotAString(serde_json::Value),
+
+    #[error("unknown flag for {keyword}: --{flag}")]
+    UnknownFlag { keyword: String, flag: String },
+    #[error("duplicate flag: --{0}")]
+    DuplicateFlag(String),
+    #[error("too many flags: more than {MAX_FLAGS}")]
+    TooManyFlags,
+    #[error("expecting boolean value for flag {flag}, not: {value}")]
+    InvalidBool { flag: &'static str, value: String },
+    #[error("invalid --{flag} '{value}': expected a duration such as 1m30s")]
+    InvalidDuration { flag: &'static str, value: String },
+    #[error("--{flag} cannot be less than 1ms")]
+    DurationTooShort { flag: &'static str },
+
+    #[error("FROM requires either one or three arguments")]
+    FromArguments,
+    #[error("invalid name for build stage: \"{0}\" is reserved")]
+    ReservedStageName(String),
+    #[error(
+        "invalid name for build stage: \"{0}\", name can't start with a number or contain symbols"
+    )]
+    InvalidStageName(String),
+
+    #[error("{keyword} names can not be blank")]
+    BlankName { keyword: String },
+    #[error("{keyword} must have two arguments")]
+    MissingValue { keyword: String },
+    #[error("can't find = in \"{0}\". Must be of the form: name=value")]
+    NotAPair(String),
+
+    #[error("{keyword} requires at least two arguments, but only one was provided")]
+    MissingTarget { keyword: String },
+    #[error(
+        "variable expansion is not supported for --from, define a new stage with FROM using ARG \
+         from global scope as a workaround"
+    )]
+    VariableInFrom,
+    #[error(transparent)]
+    Exclude(#[from] GlobError),
+
+    #[error("HEALTHCHECK NONE takes no arguments")]
+    HealthcheckNoneArguments,
+    #[error("missing command after HEALTHCHECK CMD")]
+    MissingHealthcheckCommand,
+    #[error("unknown type \"{0}\" in HEALTHCHECK (try CMD)")]
+    UnknownHealthcheckType(String),
+    #[error("invalid --retries '{0}': expected a non-negative integer")]
+    InvalidRetries(String),
+
+    #[error("chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed")]
+    ChainedOnbuild,
+    #[error("{keyword} isn't allowed as an ONBUILD trigger")]
+    ForbiddenTrigger { keyword: String },
+    #[error("SHELL requires the arguments to be in JSON form")]
+    ShellNotJson,
+    #[error("VOLUME specified can not be an empty string")]
+    EmptyVolume,
+}
+
+type Result<T> = std::result::Result<T, InstructionError>;
+
 /// Parses any instruction except `FROM`. Errors do not include the line number.
-pub fn instruction(line: &Line, escape: char) -> Result<Instruction, String> {
+pub fn instruction(line: &Line, escape: char) -> Result<Instruction> {
     let (keyword, rest) = split_keyword(&line.text);
     let parser = Parser { keyword: &keyword, escape };
-    let require_args = |text: &str| match text {
-        "" => Err(format!("{keyword} requires at least one argument")),
-        text => Ok(text.to_owned()),
-    };
-    let (flags, body) = parser.parse_flags(rest)?;
+
+    // Only these instructions accept flags.
+    let (flags, body) = split_flags(rest, escape)?;
     match keyword.as_str() {
-        "ADD" | "COPY" => parser.parse_copy(flags, body, &line.heredocs),
-        "HEALTHCHECK" => parser.parse_healthcheck(flags, body),
-        "RUN" => parser.parse_run(flags, body, &line.heredocs),
-        _ if !flags.0.is_empty() => Err(flags.unknown_flag_error(&keyword)),
-        "ARG" => parser.parse_arg(&require_args(rest)?),
-        "CMD" => Ok(Instruction::Cmd(parser.parse_command(rest)?)),
-        "ENTRYPOINT" => Ok(Instruction::Entrypoint(parser.parse_command(rest)?)),
-        "ENV" => Ok(Instruction::Env(parser.parse_pairs(&require_args(rest)?)?)),
-        "EXPOSE" => Ok(Instruction::Expose(parser.split_args(&require_args(rest)?)?)),
-        "LABEL" => Ok(Instruction::Label(parser.parse_pairs(&require_args(rest)?)?)),
-        "MAINTAINER" => Ok(Instruction::Maintainer(require_args(rest)?)),
-        "ONBUILD" => parse_onbuild(&require_args(rest)?),
+        "ADD" | "COPY" => return parser.parse_copy(flags, body, &line.heredocs),
+        "HEALTHCHECK" => return parser.parse_healthcheck(flags, body),
+        "RUN" => return parser.parse_run(flags, body, &line.heredocs),
+        _ => flags.ensure_empty(&keyword)?,
+    }
+
+    match keyword.as_str() {
+        "ARG" => parser.parse_arg(parser.required(rest)?),
+        "CMD" => parse_command(rest).map(Instruction::Cmd),
+        "ENTRYPOINT" => parse_command(rest).map(Instruction::Entrypoint),
+        "ENV" => parser.parse_pairs(parser.required(rest)?).map(Instruction::Env),
+        "EXPOSE" => parser.split_args(parser.required(rest)?).map(Instruction::Expose),
+        "LABEL" => parser.parse_pairs(parser.required(rest)?).map(Instruction::Label),
+        "MAINTAINER" => Ok(Instruction::Maintainer(parser.required(rest)?.to_owned())),
+        "ONBUILD" => parse_onbuild(parser.required(rest)?),
         "SHELL" => match parse_json_array(rest)? {
             Some(args) if !args.is_empty() => Ok(Instruction::Shell(args)),
-            _ => Err("SHELL requires the arguments to be in JSON form".to_owned()),
+            _ => Err(InstructionError::ShellNotJson),
         },
-        "STOPSIGNAL" => Ok(Instruction::StopSignal(require_args(rest)?)),
-        "USER" => Ok(Instruction::User(require_args(rest)?)),
+        "STOPSIGNAL" => Ok(Instruction::StopSignal(parser.required(rest)?.to_owned())),
+        "USER" => Ok(Instruction::User(parser.required(rest)?.to_owned())),
         "VOLUME" => {
-            let text = require_args(rest)?;
-            let paths = parse_json_array(&text)?.map_or_else(|| parser.split_args(&text), Ok)?;
-            match paths.iter().any(|path| path.trim().is_empty()) {
-                true => Err("VOLUME specified can not be an empty string".to_owned()),
-                false => Ok(Instruction::Volume(paths)),
+            let paths = parser.parse_paths(parser.required(rest)?)?;
+            if paths.iter().any(|path| path.trim().is_empty()) {
+                return Err(InstructionError::EmptyVolume);
             }
+            Ok(Instruction::Volume(paths))
         }
-        "WORKDIR" => Ok(Instruction::Workdir(require_args(rest)?)),
-        _ => Err(format!("unknown instruction: {keyword}")),
+        "WORKDIR" => Ok(Instruction::Workdir(parser.required(rest)?.to_owned())),
+        _ => Err(InstructionError::Unknown { keyword }),
     }
 }
 
@@ -61,31 +133,41 @@ pub fn split_keyword(text: &str) -> (String, &str) {
     (name.to_ascii_uppercase(), rest.trim())
 }
 
-fn parse_onbuild(text: &str) -> Result<Instruction, String> {
-    match split_keyword(text).0.as_str() {
-        "ONBUILD" => Err("chaining ONBUILD via `ONBUILD ONBUILD` isn't allowed".to_owned()),
-        name @ ("FROM" | "MAINTAINER") => {
-            Err(format!("{name} isn't allowed as an ONBUILD trigger"))
-        }
+fn parse_onbuild(text: &str) -> Result<Instruction> {
+    let (keyword, _) = split_keyword(text);
+    match keyword.as_str() {
+        "ONBUILD" => Err(InstructionError::ChainedOnbuild),
+        "FROM" | "MAINTAINER" => Err(InstructionError::ForbiddenTrigger { keyword }),
         _ => Ok(Instruction::Onbuild(text.to_owned())),
     }
 }
 
+fn parse_command(text: &str) -> Result<Command> {
+    match parse_json_array(text)? {
+        Some(args) => Ok(Command::Exec(args)),
+        None => Ok(Command::Shell(text.to_owned())),
+    }
+}
+
 /// Parses a JSON array of strings. Returns `None` if `text` is not a JSON array, such as the shell command `[ -f x ]`.
-fn parse_json_array(text: &str) -> Result<Option<Vec<String>>, String> {
+fn parse_json_array(text: &str) -> Result<Option<Vec<String>>> {
     if !text.starts_with('[') {
         return Ok(None);
     }
     let Ok(list) = serde_json::from_str::<Vec<serde_json::Value>>(text) else { return Ok(None) };
-    let into_string = |value| match value {
-        serde_json::Value::String(string) => Ok(string),
-        other => Err(format!("JSON array must contain only strings, not {other}")),
-    };
-    list.into_iter().map(into_string).collect::<Result<_, _>>().map(Some)
+
+    let mut strings = Vec::new();
+    for value in list {
+        match value {
+            serde_json::Value::String(string) => strings.push(string),
+            other => return Err(InstructionError::NotAString(other)),
+        }
+    }
+    Ok(Some(strings))
 }
 
 /// The leading `--NAME=VALUE` flags of an instruction.
-pub struct Flags(pub Vec<(String, String)>);
+pub struct Flags(Vec<(String, String)>);
 
 impl Flags {
     /// Removes a flag and returns its value.
@@ -99,23 +181,39 @@ impl Flags {
     }
 
     /// Removes and parses a boolean flag. A flag without a value is true.
-    fn take_bool(&mut self, name: &str) -> Result<Option<bool>, String> {
+    fn take_bool(&mut self, name: &'static str) -> Result<Option<bool>> {
         match self.take(name).as_deref() {
             None => Ok(None),
             Some("" | "true" | "1") => Ok(Some(true)),
             Some("false" | "0") => Ok(Some(false)),
-            Some(other) => Err(format!("expecting boolean value for flag {name}, not: {other}")),
+            Some(other) => {
+                Err(InstructionError::InvalidBool { flag: name, value: other.to_owned() })
+            }
         }
     }
 
-    /// Returns the error message for the first unconsumed flag.
-    pub fn unknown_flag_error(&self, instruction: &str) -> String {
-        let first = self.0.first().map_or("", |(name, _)| name);
-        format!("unknown flag for {instruction}: --{first}")
+    /// Removes and parses a duration flag, which must be zero or at least a millisecond.
+    fn take_duration(&mut self, flag: &'static str) -> Result<Option<Duration>> {
+        let Some(value) = self.take(flag) else { return Ok(None) };
+        let Some(duration) = parse_duration(&value) else {
+            return Err(InstructionError::InvalidDuration { flag, value });
+        };
+
+        if !duration.is_zero() && duration < Duration::from_millis(1) {
+            return Err(InstructionError::DurationTooShort { flag });
+        }
+        Ok(Some(duration))
     }
 
-    fn ensure_empty(&self, instruction: &str) -> Result<(), String> {
-        if self.0.is_empty() { Ok(()) } else { Err(self.unknown_flag_error(instruction)) }
+    /// Fails if a flag remains that the instruction `keyword` has not taken.
+    pub fn ensure_empty(&self, keyword: &str) -> Result<()> {
+        match self.0.first() {
+            Some((flag, _)) => Err(InstructionError::UnknownFlag {
+                keyword: keyword.to_owned(),
+                flag: flag.clone(),
+            }),
+            None => Ok(()),
+        }
     }
 }
 
@@ -125,55 +223,67 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// Parses the leading flags and returns them with the remaining input.
-    fn parse_flags<'t>(&self, text: &'t str) -> Result<(Flags, &'t str), String> {
-        split_flags(text, self.escape)
+    /// Returns the arguments, or an error if there are none.
+    fn required<'t>(&self, arguments: &'t str) -> Result<&'t str> {
+        if arguments.is_empty() {
+            return Err(InstructionError::NoArguments { keyword: self.keyword.to_owned() });
+        }
+        Ok(arguments)
     }
 
-    fn split_args(&self, text: &str) -> Result<Vec<String>, String> {
+    fn split_args(&self, text: &str) -> Result<Vec<String>> {
         let args: Vec<String> = tokenize(text, self.escape).take(MAX_ARGS + 1).collect();
-        match args.len() {
-            0..=MAX_ARGS => Ok(args),
-            _ => Err(format!("{} has more than {MAX_ARGS} arguments", self.keyword)),
+        if args.len() > MAX_ARGS {
+            return Err(InstructionError::TooManyArguments { keyword: self.keyword.to_owned() });
+        }
+        Ok(args)
+    }
+
+    /// Parses paths that form a JSON array or are separated by whitespace.
+    fn parse_paths(&self, text: &str) -> Result<Vec<String>> {
+        match parse_json_array(text)? {
+            Some(paths) => Ok(paths),
+            None => self.split_args(text),
         }
     }
 
-    fn parse_command(&self, text: &str) -> Result<Command, String> {
-        Ok(parse_json_array(text)?.map_or_else(|| Command::Shell(text.to_owned()), Command::Exec))
-    }
-
-    fn parse_arg(&self, text: &str) -> Result<Instruction, String> {
-        let parse_argument = |token: String| {
+    fn parse_arg(&self, text: &str) -> Result<Instruction> {
+        let mut arguments = Vec::new();
+        for token in self.split_args(text)? {
             let (name, default) = match token.split_once('=') {
                 Some((name, default)) => (name.to_owned(), Some(default.to_owned())),
                 None => (token, None),
             };
-            match name.as_str() {
-                "" => Err("ARG names can not be blank".to_owned()),
-                _ => Ok(Argument { name, default }),
+            if name.is_empty() {
+                return Err(InstructionError::BlankName { keyword: self.keyword.to_owned() });
             }
-        };
-        let arguments: Result<_, String> =
-            self.split_args(text)?.into_iter().map(parse_argument).collect();
-        Ok(Instruction::Arg(arguments?))
+            arguments.push(Argument { name, default });
+        }
+        Ok(Instruction::Arg(arguments))
     }
 
     /// Parses `NAME=VALUE …` or the legacy form `NAME VALUE`.
-    fn parse_pairs(&self, text: &str) -> Result<Vec<(String, String)>, String> {
+    fn parse_pairs(&self, text: &str) -> Result<Vec<(String, String)>> {
         let mut tokens = tokenize(text, self.escape);
         let first = tokens.next().unwrap_or_default();
         if !first.contains('=') {
             return match tokens.rest() {
-                "" => Err(format!("{} must have two arguments", self.keyword)),
+                "" => Err(InstructionError::MissingValue { keyword: self.keyword.to_owned() }),
                 value => Ok(vec![(first, value.to_owned())]),
             };
         }
-        let parse_pair = |token: &String| match token.split_once('=') {
-            Some(("", _)) => Err(format!("{} names can not be blank", self.keyword)),
-            Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
-            None => Err(format!("can't find = in \"{token}\". Must be of the form: name=value")),
-        };
-        self.split_args(text)?.iter().map(parse_pair).collect()
+
+        let mut pairs = Vec::new();
+        for token in self.split_args(text)? {
+            let Some((name, value)) = token.split_once('=') else {
+                return Err(InstructionError::NotAPair(token));
+            };
+            if name.is_empty() {
+                return Err(InstructionError::BlankName { keyword: self.keyword.to_owned() });
+            }
+            pairs.push((name.to_owned(), value.to_owned()));
+        }
+        Ok(pairs)
     }
 
     /// Parses `COPY` or `ADD`.
@@ -182,23 +292,23 @@ impl Parser<'_> {
         mut flags: Flags,
         text: &str,
         heredocs: &[Heredoc],
-    ) -> Result<Instruction, String> {
-        let is_add = self.keyword == "ADD";
-        let mut paths = match parse_json_array(text)? {
-            Some(args) => args,
-            None => self.split_args(text)?,
+    ) -> Result<Instruction> {
+        let paths = self.parse_paths(text)?;
+        let Some((target, source_paths @ [_, ..])) = paths.split_last() else {
+            return Err(InstructionError::MissingTarget { keyword: self.keyword.to_owned() });
         };
-        let target = paths.pop().filter(|_| !paths.is_empty()).ok_or_else(|| {
-            format!("{} requires at least two arguments, but only one was provided", self.keyword)
-        })?;
-        let to_source = |path: String| match heredocs.iter().find(|heredoc| heredoc.marker == path)
-        {
-            Some(heredoc) => Source::Heredoc(heredoc.clone()),
-            None => Source::Path(path),
-        };
+
+        let mut sources = Vec::new();
+        for path in source_paths {
+            match heredocs.iter().find(|heredoc| heredoc.marker == *path) {
+                Some(heredoc) => sources.push(Source::Heredoc(heredoc.clone())),
+                None => sources.push(Source::Path(path.clone())),
+            }
+        }
+
         let mut copy = CopySpec {
-            sources: paths.into_iter().map(to_source).collect(),
-            target,
+            sources,
+            target: target.clone(),
             chown: flags.take("chown"),
             chmod: flags.take("chmod"),
             exclude: flags.take_all("exclude"),
@@ -208,36 +318,30 @@ impl Parser<'_> {
         for pattern in &copy.exclude {
             Glob::parse_path_pattern(pattern)?;
         }
-        if is_add {
+
+        if self.keyword == "ADD" {
             copy.checksum = flags.take("checksum");
             copy.unpack = flags.take_bool("unpack")?;
             copy.keep_git_dir = flags.take_bool("keep-git-dir")?.unwrap_or(false);
             flags.ensure_empty(self.keyword)?;
             return Ok(Instruction::Add(copy));
         }
+
         copy.from = flags.take("from");
         copy.parents = flags.take_bool("parents")?.unwrap_or(false);
         if copy.from.as_ref().is_some_and(|from| from.contains('$')) {
-            return Err("variable expansion is not supported for --from, define a new stage with \
-                        FROM using ARG from global scope as a workaround"
-                .to_owned());
+            return Err(InstructionError::VariableInFrom);
         }
         flags.ensure_empty(self.keyword)?;
         Ok(Instruction::Copy(copy))
     }
 
-    fn parse_run(
-        &self,
-        mut flags: Flags,
-        text: &str,
-        heredocs: &[Heredoc],
-    ) -> Result<Instruction, String> {
-        if text.is_empty() {
-            return Err("RUN requires at least one argument".to_owned());
-        }
+    fn parse_run(&self, mut flags: Flags, text: &str, heredocs: &[Heredoc]) -> Result<Instruction> {
+        let text = self.required(text)?;
+
         let run = Run {
             command: if heredocs.is_empty() {
-                self.parse_command(text)?
+                parse_command(text)?
             } else {
                 Command::Shell(text.to_owned())
             },
@@ -250,33 +354,31 @@ impl Parser<'_> {
         Ok(Instruction::Run(run))
     }
 
-    fn parse_healthcheck(&self, mut flags: Flags, text: &str) -> Result<Instruction, String> {
+    fn parse_healthcheck(&self, mut flags: Flags, text: &str) -> Result<Instruction> {
         let (kind, command) = split_keyword(text);
         match kind.as_str() {
             "NONE" if command.is_empty() => {
                 flags.ensure_empty(self.keyword)?;
                 return Ok(Instruction::Healthcheck(None));
             }
-            "NONE" => return Err("HEALTHCHECK NONE takes no arguments".to_owned()),
-            "CMD" if command.is_empty() => {
-                return Err("missing command after HEALTHCHECK CMD".to_owned());
-            }
+            "NONE" => return Err(InstructionError::HealthcheckNoneArguments),
+            "CMD" if command.is_empty() => return Err(InstructionError::MissingHealthcheckCommand),
             "CMD" => {}
-            "" => return Err("HEALTHCHECK requires at least one argument".to_owned()),
-            other => return Err(format!("unknown type \"{other}\" in HEALTHCHECK (try CMD)")),
+            "" => return Err(InstructionError::NoArguments { keyword: self.keyword.to_owned() }),
+            _ => return Err(InstructionError::UnknownHealthcheckType(kind)),
         }
-        let mut take_duration =
-            |name: &str| flags.take(name).map(|text| parse_duration(name, &text)).transpose();
-        let (interval, timeout) = (take_duration("interval")?, take_duration("timeout")?);
-        let (start_period, start_interval) =
-            (take_duration("start-period")?, take_duration("start-interval")?);
-        let parse_retries = |text: String| {
-            text.parse()
-                .map_err(|_| format!("invalid --retries '{text}': expected a non-negative integer"))
+
+        let interval = flags.take_duration("interval")?;
+        let timeout = flags.take_duration("timeout")?;
+        let start_period = flags.take_duration("start-period")?;
+        let start_interval = flags.take_duration("start-interval")?;
+        let retries = match flags.take("retries") {
+            Some(text) => Some(text.parse().map_err(|_| InstructionError::InvalidRetries(text))?),
+            None => None,
         };
-        let retries = flags.take("retries").map(parse_retries).transpose()?;
         flags.ensure_empty(self.keyword)?;
-        let command = self.parse_command(command)?;
+
+        let command = parse_command(command)?;
         Ok(Instruction::Healthcheck(Some(Healthcheck {
             command,
             interval,
@@ -289,21 +391,25 @@ impl Parser<'_> {
 }
 
 /// Parses the leading flags of `text` and returns them with the remaining input.
-pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
-    let (mut flags, mut rest) = (Vec::new(), text);
+pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str)> {
+    let mut flags = Vec::new();
+    let mut rest = text;
     while let Some(after) = rest.strip_prefix("--") {
+        // A bare `--` ends the flags.
         if after.is_empty() || after.starts_with(char::is_whitespace) {
             return Ok((Flags(flags), after.trim_start()));
         }
         if flags.len() == MAX_FLAGS {
-            return Err(format!("too many flags: more than {MAX_FLAGS}"));
+            return Err(InstructionError::TooManyFlags);
         }
+
         let mut tokens = tokenize(rest, escape);
         let token = tokens.next().unwrap_or_default();
         let (name, value) = token[2..].split_once('=').unwrap_or((&token[2..], ""));
         if !REPEATABLE_FLAGS.contains(&name) && flags.iter().any(|(key, _)| key == name) {
-            return Err(format!("duplicate flag: --{name}"));
+            return Err(InstructionError::DuplicateFlag(name.to_owned()));
         }
+
         flags.push((name.to_owned(), value.to_owned()));
         rest = tokens.rest();
     }
@@ -311,33 +417,28 @@ pub fn split_flags(text: &str, escape: char) -> Result<(Flags, &str), String> {
 }
 
 /// Parses a duration such as `1m30s` or `500ms`.
-fn parse_duration(flag: &str, text: &str) -> Result<Duration, String> {
-    let invalid = || format!("invalid --{flag} '{text}': expected a duration such as 1m30s");
-    let (mut total_seconds, mut rest) = (0.0, text);
+fn parse_duration(text: &str) -> Option<Duration> {
+    let mut total_seconds = 0.0;
+    let mut rest = text;
     while !rest.is_empty() {
-        let number_end =
-            rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
-        let number: f64 = rest[..number_end].parse().map_err(|_| invalid())?;
-        let unit_end = rest[number_end..]
-            .find(|c: char| c.is_ascii_digit())
-            .map_or(rest.len(), |n| n + number_end);
-        let unit_seconds = match &rest[number_end..unit_end] {
+        let number_end = rest.find(|ch: char| !ch.is_ascii_digit() && ch != '.')?;
+        let number: f64 = rest[..number_end].parse().ok()?;
+        rest = &rest[number_end..];
+
+        let unit_end = rest.find(|ch: char| ch.is_ascii_digit()).unwrap_or(rest.len());
+        let unit_seconds = match &rest[..unit_end] {
             "h" => 3600.0,
             "m" => 60.0,
             "s" => 1.0,
             "ms" => 1e-3,
             "us" | "µs" => 1e-6,
             "ns" => 1e-9,
-            _ => return Err(invalid()),
+            _ => return None,
         };
         total_seconds += number * unit_seconds;
         rest = &rest[unit_end..];
     }
-    match Duration::try_from_secs_f64(total_seconds) {
-        Ok(duration) if duration.is_zero() || duration >= Duration::from_millis(1) => Ok(duration),
-        Ok(_) => Err(format!("--{flag} cannot be less than 1ms")),
-        Err(_) => Err(invalid()),
-    }
+    Duration::try_from_secs_f64(total_seconds).ok()
 }
 
 #[cfg(test)]

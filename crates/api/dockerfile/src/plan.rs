@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::ParseError;
+use crate::error::{ParseError, ParseErrorKind};
 use crate::expand::{Budget, Lookup};
-use crate::file::{Dockerfile, Stage};
+use crate::file::Dockerfile;
 use crate::instruction::Instruction;
 
 /// Maximum total size of the values substituted in one `FROM` instruction (image reference and platform), in bytes.
@@ -43,11 +43,10 @@ impl Dockerfile {
     /// Returns the index of the stage with the given name or number, considering only indices below `before`.
     pub fn find_stage(&self, name: &str, before: usize) -> Option<usize> {
         let earlier = &self.stages[..before.min(self.stages.len())];
-        let has_name = |stage: &Stage| {
+        let by_name = earlier.iter().rposition(|stage| {
             stage.name.as_ref().is_some_and(|stage_name| stage_name.eq_ignore_ascii_case(name))
-        };
-        let by_number = || name.parse().ok().filter(|index| *index < earlier.len());
-        earlier.iter().rposition(has_name).or_else(by_number)
+        });
+        by_name.or_else(|| name.parse().ok().filter(|index| *index < earlier.len()))
     }
 
     /// Resolves a `--from` reference in stage `index` to a stage index. The referenced stage may be defined later in the file.
@@ -75,9 +74,9 @@ impl Dockerfile {
         let count = self.stages.len();
         match target.filter(|name| !name.is_empty()) {
             None => Ok(count - 1),
-            Some(name) => self.find_stage(name, count).ok_or_else(|| {
-                ParseError::new(1, format!("target stage \"{name}\" could not be found"))
-            }),
+            Some(name) => self
+                .find_stage(name, count)
+                .ok_or_else(|| ParseError::new(1, ParseErrorKind::TargetNotFound(name.to_owned()))),
         }
     }
 
@@ -90,10 +89,12 @@ impl Dockerfile {
     ) -> Result<Plan, ParseError> {
         let mut required = vec![false; self.stages.len()];
         while let Some(index) = stack.pop() {
-            if !std::mem::replace(&mut required[index], true) {
+            if !required[index] {
+                required[index] = true;
                 stack.extend(self.plan_stage(index, lookup)?.dependencies);
             }
         }
+
         let mut stages = self.sorted_stages(lookup)?;
         stages.retain(|stage| required[stage.index]);
         Ok(Plan { target, stages })
@@ -102,86 +103,98 @@ impl Dockerfile {
     /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped, because they
     /// are an error only if the target requires them. Fails if the stages contain a cycle.
     fn sorted_stages(&self, lookup: Lookup<'_>) -> Result<Vec<PlannedStage>, ParseError> {
-        let valid_stages =
-            (0..self.stages.len()).filter_map(|index| self.plan_stage(index, lookup).ok());
-        let mut pending: BTreeMap<usize, PlannedStage> =
-            valid_stages.map(|stage| (stage.index, stage)).collect();
+        let mut pending = BTreeMap::new();
+        for index in 0..self.stages.len() {
+            if let Ok(stage) = self.plan_stage(index, lookup) {
+                pending.insert(index, stage);
+            }
+        }
+
         let mut ordered = Vec::new();
-        while !pending.is_empty() {
-            let is_ready = |stage: &&PlannedStage| {
-                stage.dependencies.iter().all(|other| !pending.contains_key(other))
-            };
-            let Some(next) = pending.values().find(is_ready).map(|stage| stage.index) else {
-                break;
-            };
-            ordered.extend(pending.remove(&next));
+        while let Some(index) = first_ready_stage(&pending) {
+            ordered.extend(pending.remove(&index));
         }
-        let Some(index) = pending.into_keys().next() else { return Ok(ordered) };
-        let Stage { name, line, steps, .. } = &self.stages[index];
-        let mut references = steps.iter().flat_map(|step| from_references(&step.instruction));
-        if let Some(from) =
-            references.find(|from| self.find_source_stage(from, index) == Some(index))
-        {
-            let message = format!(
-                "invalid from flag value {from}: refers to current build stage (circular \
-                 dependency)"
-            );
-            return Err(ParseError::new(*line, message));
+
+        // Every stage that remains waits for another one that remains.
+        match pending.into_keys().next() {
+            Some(index) => Err(self.cycle_error(index)),
+            None => Ok(ordered),
         }
-        let name = name.clone().unwrap_or_else(|| format!("stage-{index}"));
-        Err(ParseError::new(*line, format!("circular dependency detected on stage: {name}")))
+    }
+
+    /// Returns the error for the stage at `index`, which is part of a cycle or depends on one.
+    fn cycle_error(&self, index: usize) -> ParseError {
+        let stage = &self.stages[index];
+        for from in stage.steps.iter().flat_map(|step| from_references(&step.instruction)) {
+            if self.find_source_stage(from, index) == Some(index) {
+                return ParseError::new(stage.line, ParseErrorKind::SelfReference(from.to_owned()));
+            }
+        }
+
+        let name = stage.name.clone().unwrap_or_else(|| format!("stage-{index}"));
+        ParseError::new(stage.line, ParseErrorKind::Cycle(name))
     }
 
     /// Resolves the base, platform and dependencies of the stage at `index`.
     pub fn plan_stage(&self, index: usize, lookup: Lookup<'_>) -> Result<PlannedStage, ParseError> {
         let stage = &self.stages[index];
         let budget = Budget::new(FROM_BUDGET);
-        let name = budget
-            .expand(&stage.base, self.escape, lookup)
-            .map_err(|message| ParseError::new(stage.line, message))?;
+        let expand = |text: &str| {
+            budget
+                .expand(text, self.escape, lookup)
+                .map_err(|error| ParseError::new(stage.line, error))
+        };
+
+        let name = expand(&stage.base)?;
+
         let base = match name.as_str() {
             "" => {
-                let message = format!("base name ({}) should not be blank", stage.base);
-                return Err(ParseError::new(stage.line, message));
+                let kind = ParseErrorKind::BlankBase(stage.base.clone());
+                return Err(ParseError::new(stage.line, kind));
             }
             "scratch" => Base::Scratch,
             // A number in `FROM` is an image name, not a stage index.
-            _ => match self.find_stage(&name, index).filter(|_| name.parse::<usize>().is_err()) {
+            _ if name.parse::<usize>().is_ok() => Base::Image(name),
+            _ => match self.find_stage(&name, index) {
                 Some(other) => Base::Stage(other),
                 None => Base::Image(name),
             },
         };
+
         let mut dependencies: Vec<usize> = match base {
             Base::Stage(other) => vec![other],
             _ => Vec::new(),
         };
-        for step in &stage.steps {
-            dependencies.extend(
-                from_references(&step.instruction)
-                    .filter_map(|from| self.find_source_stage(&from, index)),
-            );
+        for from in stage.steps.iter().flat_map(|step| from_references(&step.instruction)) {
+            dependencies.extend(self.find_source_stage(from, index));
         }
         dependencies.sort_unstable();
         dependencies.dedup();
-        let platform = stage.platform.as_ref().map(|text| budget.expand(text, self.escape, lookup));
-        let platform =
-            platform.transpose().map_err(|message| ParseError::new(stage.line, message))?;
+
+        let platform = stage.platform.as_deref().map(expand).transpose()?;
         let platform = platform.filter(|text| !text.is_empty());
         Ok(PlannedStage { index, base, platform, dependencies })
     }
 }
 
+/// Returns the index of the first pending stage that depends on no pending stage.
+fn first_ready_stage(pending: &BTreeMap<usize, PlannedStage>) -> Option<usize> {
+    pending
+        .values()
+        .find(|stage| stage.dependencies.iter().all(|other| !pending.contains_key(other)))
+        .map(|stage| stage.index)
+}
+
 /// Returns the names of the stages and images that an instruction copies or mounts files from.
-fn from_references(instruction: &Instruction) -> impl Iterator<Item = String> {
-    let (copy_source, mounts) = match instruction {
-        Instruction::Copy(copy) => (copy.from.clone(), &[][..]),
-        Instruction::Run(run) => (None, run.mounts.as_slice()),
-        _ => (None, &[][..]),
-    };
-    let fields = mounts.iter().flat_map(|mount| mount.split(','));
-    let mount_sources =
-        fields.filter_map(|field| field.trim().strip_prefix("from=")).map(str::to_owned);
-    copy_source.into_iter().chain(mount_sources).collect::<Vec<_>>().into_iter()
+fn from_references(instruction: &Instruction) -> Vec<&str> {
+    match instruction {
+        Instruction::Copy(copy) => copy.from.as_deref().into_iter().collect(),
+        Instruction::Run(run) => {
+            let options = run.mounts.iter().flat_map(|mount| mount.split(','));
+            options.filter_map(|option| option.trim().strip_prefix("from=")).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 #[cfg(test)]
@@ -204,7 +217,7 @@ mod tests {
         assert_eq!(indices(Some("two")), [1]);
         assert_eq!(indices(Some("2")), [2]);
         let error = plan(Some("none")).unwrap_err();
-        assert!(error.message.contains("target stage \"none\" could not be found"));
+        assert!(error.kind.to_string().contains("target stage \"none\" could not be found"));
     }
 
     #[test]
@@ -219,7 +232,7 @@ mod tests {
             "FROM x AS a\nFROM x\nCOPY --from=2 / /\nFROM x\nCOPY --from=1 / /",
         ] {
             let error = plan(cycle).unwrap_err();
-            assert!(error.message.contains("circular dependency"), "{cycle}: {error:?}");
+            assert!(error.kind.to_string().contains("circular dependency"), "{cycle}: {error:?}");
         }
     }
 
@@ -233,6 +246,6 @@ mod tests {
         );
         assert_eq!(stages[3].base, Base::Scratch);
         let blank = Dockerfile::parse("FROM $x").unwrap().plan(None, &|_| None).unwrap_err();
-        assert!(blank.message.contains("should not be blank"));
+        assert!(blank.kind.to_string().contains("should not be blank"));
     }
 }

@@ -43,6 +43,7 @@ impl ImageRef {
         if is_image_id(text) {
             return Err(invalid("cannot be 64 hexadecimal characters"));
         }
+
         let (rest, digest) = match text.split_once('@') {
             Some((_, digest)) if !digest.strip_prefix("sha256:").is_some_and(is_image_id) => {
                 return Err(invalid("digest must be sha256: followed by 64 hexadecimal digits"));
@@ -50,16 +51,19 @@ impl ImageRef {
             Some((rest, digest)) => (rest, Some(digest.to_owned())),
             None => (text, None),
         };
+        // A colon before a slash separates the registry host from its port.
         let (name, tag) = match rest.rsplit_once(':') {
             Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
             _ => (rest, None),
         };
+
         if tag.is_some_and(|tag| !is_valid_tag(tag)) {
             return Err(invalid("tag must be 1 to 128 letters, digits, '_', '.' or '-'"));
         }
         if name.is_empty() {
             return Err(invalid("repository name is empty"));
         }
+
         let (registry, repository) = split_registry(name);
         if !is_valid_host(&registry) {
             return Err(invalid("invalid registry host"));
@@ -76,6 +80,7 @@ impl ImageRef {
                  '-' or '/'",
             ));
         }
+
         let tag = match (tag, &digest) {
             (Some(tag), _) => Some(tag.to_owned()),
             (None, Some(_)) => None,
@@ -138,20 +143,22 @@ impl fmt::Display for ImageRef {
 /// Splits a name into its registry and repository, applying Docker Hub's defaults. The first component is a registry only if
 /// it cannot be part of a repository name, or is `localhost`.
 fn split_registry(name: &str) -> (String, String) {
-    if let Some((host, rest)) = name.split_once('/')
-        && (host.contains(['.', ':'])
-            || host == "localhost"
-            || host.bytes().any(|b| b.is_ascii_uppercase()))
-    {
-        let host = if host == "index.docker.io" { DEFAULT_HOST } else { host };
-        let is_official = host == DEFAULT_HOST && !rest.contains('/');
-        let repository =
-            if is_official { format!("{DEFAULT_NAMESPACE}/{rest}") } else { rest.to_owned() };
-        return (host.to_owned(), repository);
-    }
+    let (host, path) = match name.split_once('/') {
+        Some(("index.docker.io", path)) => (DEFAULT_HOST, path),
+        Some((first, path)) if is_registry_component(first) => (first, path),
+        _ => (DEFAULT_HOST, name),
+    };
+
+    let is_official = host == DEFAULT_HOST && !path.contains('/');
     let repository =
-        if name.contains('/') { name.to_owned() } else { format!("{DEFAULT_NAMESPACE}/{name}") };
-    (DEFAULT_HOST.to_owned(), repository)
+        if is_official { format!("{DEFAULT_NAMESPACE}/{path}") } else { path.to_owned() };
+    (host.to_owned(), repository)
+}
+
+fn is_registry_component(component: &str) -> bool {
+    component.contains(['.', ':'])
+        || component == "localhost"
+        || component.bytes().any(|b| b.is_ascii_uppercase())
 }
 
 /// Returns whether `text` is a full image ID without the `sha256:` prefix.
@@ -173,6 +180,7 @@ pub fn is_valid_host(host: &str) -> bool {
         Some((name, port)) if !port.contains(']') => (name, Some(port)),
         _ => (host, None),
     };
+
     let is_valid_name = if let Some(v6) = name.strip_prefix('[').and_then(|n| n.strip_suffix(']')) {
         v6.parse::<std::net::Ipv6Addr>().is_ok()
     } else {

@@ -6,6 +6,7 @@
 
 mod traefik;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use prost::Message;
@@ -23,14 +24,26 @@ pub type ServiceChange<'a> = (Option<&'a Service>, Option<&'a Service>);
 
 /// Returns whether `change` can affect the derived state. A change of the replica count cannot.
 pub fn is_affected_by((old, new): ServiceChange<'_>) -> bool {
-    let Some((old, new)) = old.zip(new) else { return true };
-    let inputs = |service: &Service| {
-        let spec = service.spec.clone().unwrap_or_default();
-        let previous_routes = service.previous_spec.as_ref().map(|spec| spec.routes.clone());
-        let flags = (spec.is_job(), service.dns_scope.is_some(), service.auth_target);
-        (flags, ServiceSpec { mode: None, ..spec }, previous_routes.unwrap_or_default())
-    };
-    old.label_routes != new.label_routes || inputs(old) != inputs(new)
+    let (Some(old), Some(new)) = (old, new) else { return true };
+
+    old.label_routes != new.label_routes
+        || old.auth_target != new.auth_target
+        || old.dns_scope.is_some() != new.dns_scope.is_some()
+        || previous_routes(old) != previous_routes(new)
+        || is_job(old) != is_job(new)
+        || spec_without_mode(old) != spec_without_mode(new)
+}
+
+fn previous_routes(service: &Service) -> &[HttpRoute] {
+    service.previous_spec.as_ref().map_or(&[], |spec| &spec.routes)
+}
+
+fn is_job(service: &Service) -> bool {
+    service.spec.as_ref().is_some_and(ServiceSpec::is_job)
+}
+
+fn spec_without_mode(service: &Service) -> ServiceSpec {
+    ServiceSpec { mode: None, ..service.spec.clone().unwrap_or_default() }
 }
 
 /// Translates the Traefik labels that `changes` can affect, or those of all `services` if it is `None`. Returns copies of the
@@ -41,27 +54,35 @@ pub fn update_label_routes(
     changes: Option<&[ServiceChange<'_>]>,
 ) -> Vec<Service> {
     let is_enabled = settings.traefik_labels;
-    let affects_others = |&(old, new): &ServiceChange<'_>| {
-        let is_same = old.zip(new).is_some_and(|(old, new)| {
-            old.spec == new.spec && old.dns_scope.is_some() == new.dns_scope.is_some()
-        });
-        !is_same
-            && old.into_iter().chain(new).any(|service| traefik::affects_others(service, settings))
-    };
-    let outdated: Vec<&Service> = match changes {
+    let candidates: Vec<&Service> = match changes {
         Some(_) if !is_enabled => return Vec::new(),
-        Some(changes) if !changes.iter().any(affects_others) => {
+        Some(changes) if !changes.iter().any(|change| affects_others(*change, settings)) => {
             changes.iter().filter_map(|(_, new)| *new).collect()
         }
         _ => services.to_vec(),
     };
+
     let translator = is_enabled.then(|| Translator::new(services, settings));
-    let update = |service: &Service| {
-        let label_routes = translator.as_ref().and_then(|translator| translator.translate(service));
-        let label_routes = label_routes.map(|translated| admissible(service, translated));
-        (label_routes != service.label_routes).then(|| Service { label_routes, ..service.clone() })
-    };
-    outdated.into_iter().filter_map(update).collect()
+    let mut updated = Vec::new();
+    for service in candidates {
+        let translated = translator.as_ref().and_then(|translator| translator.translate(service));
+        let label_routes = translated.map(|labels| admissible(service, labels));
+        if label_routes != service.label_routes {
+            updated.push(Service { label_routes, ..service.clone() });
+        }
+    }
+    updated
+}
+
+/// Returns whether a change can affect the label routes of other services.
+fn affects_others((old, new): ServiceChange<'_>, settings: &HttpSettings) -> bool {
+    if let (Some(old), Some(new)) = (old, new)
+        && old.spec == new.spec
+        && old.dns_scope.is_some() == new.dns_scope.is_some()
+    {
+        return false;
+    }
+    old.into_iter().chain(new).any(|service| traefik::affects_others(service, settings))
 }
 
 /// Returns the Traefik service whose restrictions `changes` remove along with it, while labels still define routes.
@@ -70,12 +91,20 @@ pub fn lost_restrictions<'a>(
     settings: &HttpSettings,
     changes: &[ServiceChange<'a>],
 ) -> Option<&'a Service> {
-    let restricts = |service: &Service| traefik::restricts_access(service, settings);
+    if !settings.traefik_labels {
+        return None;
+    }
     let mut previous = changes.iter().filter_map(|(old, _)| *old);
-    let lost = previous.find(|old| settings.traefik_labels && restricts(old) == Some(true))?;
-    let has_routes = |s: &&Service| s.label_routes.iter().any(|labels| !labels.routes.is_empty());
-    let has_instance = services.iter().any(|service| restricts(service).is_some());
-    (!has_instance && services.iter().any(has_routes)).then_some(lost)
+    let restricting =
+        previous.find(|old| traefik::restricts_access(old, settings) == Some(true))?;
+
+    let still_runs_traefik =
+        services.iter().any(|service| traefik::restricts_access(service, settings).is_some());
+    let has_label_routes = services
+        .iter()
+        .filter_map(|service| service.label_routes.as_ref())
+        .any(|labels| !labels.routes.is_empty());
+    (!still_runs_traefik && has_label_routes).then_some(restricting)
 }
 
 /// Replaces the routes that `service` may not have with warnings. Labels can precede the setting that activates them, so the
@@ -84,46 +113,64 @@ fn admissible(service: &Service, mut labels: LabelRoutes) -> LabelRoutes {
     let bytes: usize = labels.routes.iter().map(Message::encoded_len).sum();
     let too_large = (bytes > MAX_ROUTE_BYTES_PER_SERVICE).then_some("the routes are too large");
     let reason = service.spec.as_ref().and_then(unroutable_reason).or(too_large);
-    if let Some(reason) = reason.filter(|_| !labels.routes.is_empty()) {
+    if let Some(reason) = reason
+        && !labels.routes.is_empty()
+    {
         labels.routes.clear();
         labels.warnings.push(format!("the Traefik labels define no routes: {reason}"));
     }
-    let granted: Vec<_> = effective_routes(service).iter().filter_map(route_grant).collect();
-    let LabelRoutes { routes, warnings, .. } = &mut labels;
-    routes.retain(|route| {
-        let missing = route_grant(route).filter(|grant| !granted.contains(grant));
-        let missing = missing.filter(|_| service.dns_scope.is_some());
-        warnings.extend(missing.iter().map(|grant| {
-            format!("{grant} is ignored in an operator's service: an admin must add it to the spec")
-        }));
-        missing.is_none()
-    });
+
+    // The labels of an operator's service get only the grants that its routes already have.
+    if service.dns_scope.is_some() {
+        let granted: Vec<_> = effective_routes(service).iter().filter_map(route_grant).collect();
+        for route in std::mem::take(&mut labels.routes) {
+            match route_grant(&route) {
+                Some(grant) if !granted.contains(&grant) => labels.warnings.push(format!(
+                    "{grant} is ignored in an operator's service: an admin must add it to the spec"
+                )),
+                _ => labels.routes.push(route),
+            }
+        }
+    }
     labels
 }
 
 /// Returns copies of the services whose [`Service::auth_target`] is outdated, with the correct value.
 pub fn update_auth_targets(services: &[&Service]) -> Vec<Service> {
-    let mut resolver = None;
-    let (mut required, mut retained) = (BTreeSet::new(), BTreeSet::new());
+    // Most clusters have no forward authentication and never need the index.
+    let resolver = LazyCell::new(|| AuthResolver::new(services.iter().copied()));
+    let mut required = BTreeSet::new();
+    let mut retained = BTreeSet::new();
     for service in services {
-        // An automatic rollback may restore the previous routes.
-        let previous = service.previous_spec.as_ref().map_or(&[][..], |spec| &spec.routes);
-        for (routes, ids) in [(effective_routes(service), &mut required), (previous, &mut retained)]
-        {
-            for auth in routes.iter().filter_map(HttpRoute::forward_auth) {
-                let resolver =
-                    resolver.get_or_insert_with(|| AuthResolver::new(services.iter().copied()));
-                let target = resolver.resolve(service, &auth.address).ok();
-                ids.extend(target.map(|target| target.service.id.as_str()));
-            }
-        }
+        required.extend(auth_target_ids(&resolver, service, effective_routes(service)));
+        // An automatic rollback may restore the previous routes, so their targets keep the flag.
+        retained.extend(auth_target_ids(&resolver, service, previous_routes(service)));
     }
-    let update = |service: &&Service| {
+
+    let mut updated = Vec::new();
+    for &service in services {
         let id = service.id.as_str();
         let auth_target = required.contains(id) || (service.auth_target && retained.contains(id));
-        (auth_target != service.auth_target).then(|| Service { auth_target, ..(*service).clone() })
-    };
-    services.iter().filter_map(update).collect()
+        if auth_target != service.auth_target {
+            updated.push(Service { auth_target, ..service.clone() });
+        }
+    }
+    updated
+}
+
+/// Returns the IDs of the services that authorize the requests of `routes`.
+fn auth_target_ids<'a>(
+    resolver: &LazyCell<AuthResolver<'a>, impl FnOnce() -> AuthResolver<'a>>,
+    service: &Service,
+    routes: &[HttpRoute],
+) -> Vec<&'a str> {
+    let mut ids = Vec::new();
+    for auth in routes.iter().filter_map(HttpRoute::forward_auth) {
+        if let Ok(target) = resolver.resolve(service, &auth.address) {
+            ids.push(target.service.id.as_str());
+        }
+    }
+    ids
 }
 
 /// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network, or to pass their ports
@@ -134,8 +181,10 @@ pub fn replace_unattached_tasks(before: &Service, after: &mut Service) -> bool {
     if !(must_attach || has_other_ports) || after.spec_version != before.spec_version {
         return false;
     }
+
     after.spec_version = before.version();
     after.dependents_restarted_version = Some(after.spec_version);
+
     // The previous spec is unrelated to this rollout, so a failure must not restore it.
     if after.spec == before.spec && !before.is_updating() {
         after.dependency_restart_version = Some(after.spec_version);

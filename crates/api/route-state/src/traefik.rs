@@ -19,8 +19,9 @@ mod term;
 mod tests;
 
 use definitions::{Definitions, defines_middleware};
-use instance::Instance;
+use instance::{Exclusion, Instance};
 use labels::{Exposure, Labels};
+use merge::MergeError;
 use middleware::Steps;
 
 /// Maximum number of alternatives in all rules of a service. The middleware is validated for each of them.
@@ -30,6 +31,21 @@ const MAX_WARNINGS: usize = 32;
 const MAX_WARNING_BYTES: usize = 400;
 const CONTAINER_LABELS: &str =
     "Traefik labels of containers define no routes: move them to the service (deploy.labels)";
+
+/// The reason that the labels of a service define no routes at all.
+#[derive(Debug, thiserror::Error)]
+enum TranslateError {
+    #[error("label traefik.enable=true is missing")]
+    NotEnabled,
+    #[error(transparent)]
+    Excluded(#[from] Exclusion),
+    #[error("the service has routes in its spec")]
+    HasSpecRoutes,
+    #[error("their rules have more than {MAX_ALTERNATIVES} alternatives")]
+    TooManyAlternatives,
+    #[error(transparent)]
+    Merge(#[from] MergeError),
+}
 
 /// Translates the labels of one service at a time, in the context of all services.
 pub struct Translator<'a> {
@@ -44,7 +60,8 @@ pub fn affects_others(service: &Service, settings: &HttpSettings) -> bool {
 
 /// Returns whether the labels of `service` define a router and do not disable it.
 pub fn has_routers(service: &Service) -> bool {
-    Labels::of(service).is_some_and(|l| l.exposure != Exposure::Disabled && !l.routers.is_empty())
+    let Some(labels) = Labels::of(service) else { return false };
+    labels.exposure != Exposure::Disabled && !labels.routers.is_empty()
 }
 
 /// Returns whether `service` runs Traefik, and if so, whether its static configuration restricts access.
@@ -57,16 +74,19 @@ impl<'a> Translator<'a> {
     pub fn new(services: &[&'a Service], settings: &HttpSettings) -> Self {
         let instance = Instance::find(services, settings);
         let labeled = services.iter().filter_map(|service| Some((*service, Labels::of(service)?)));
-        let definitions = Definitions::new(labeled.filter(|(service, labels)| {
-            is_exposed(instance.as_ref(), service, labels) == Ok(true)
-        }));
+        let exposed = labeled.filter(|(service, labels)| {
+            is_exposed(instance.as_ref(), service, labels).unwrap_or(false)
+        });
+        let definitions = Definitions::new(exposed);
         Self { instance, definitions }
     }
 
     /// Returns the routes and warnings for `service`, or `None` if it neither has Traefik labels nor runs Traefik. The routes
     /// are canonical and do not conflict with each other.
     pub fn translate(&self, service: &Service) -> Option<LabelRoutes> {
-        let instance = self.instance.as_ref().filter(|own| own.service.id == service.id);
+        let own_instance =
+            self.instance.as_ref().filter(|instance| instance.service.id == service.id);
+
         let mut warnings = BTreeSet::new();
         let routes = match Labels::of(service) {
             Some(labels) => self.routes(service, &labels, &mut warnings).unwrap_or_else(|reason| {
@@ -77,11 +97,13 @@ impl<'a> Translator<'a> {
                 warnings.insert(CONTAINER_LABELS.to_owned());
                 Vec::new()
             }
-            None => instance.map(|_| Vec::new())?,
+            None if own_instance.is_some() => Vec::new(),
+            None => return None,
         };
+
         let mut warnings = bounded(warnings);
-        warnings.extend(instance.into_iter().flat_map(Instance::warnings));
-        let endpoint = instance.and_then(Instance::remaining_endpoint);
+        warnings.extend(own_instance.into_iter().flat_map(Instance::warnings));
+        let endpoint = own_instance.and_then(Instance::remaining_endpoint);
         Some(LabelRoutes { routes, warnings, endpoint })
     }
 
@@ -90,34 +112,40 @@ impl<'a> Translator<'a> {
         service: &Service,
         labels: &Labels<'_>,
         warnings: &mut BTreeSet<String>,
-    ) -> Result<Vec<HttpRoute>, String> {
+    ) -> Result<Vec<HttpRoute>, TranslateError> {
         if !is_exposed(self.instance.as_ref(), service, labels)? {
             return Ok(Vec::new());
         }
         let has_routes = service.spec.as_ref().is_some_and(|spec| !spec.routes.is_empty());
         if has_routes && !labels.routers.is_empty() {
-            return Err("the service has routes in its spec".to_owned());
+            return Err(TranslateError::HasSpecRoutes);
         }
         if labels.routers.values().map(router::alternatives).sum::<usize>() > MAX_ALTERNATIVES {
-            return Err(format!("their rules have more than {MAX_ALTERNATIVES} alternatives"));
+            return Err(TranslateError::TooManyAlternatives);
         }
-        warnings.extend(labels.unsupported.iter().map(|key| labels::unsupported(key)));
+
+        warnings.extend(labels.unsupported.iter().map(|key| labels::unsupported(key).to_string()));
         if labels.routers.is_empty() && labels.middlewares.is_empty() {
             warnings.insert("the Traefik labels define no router with a rule".to_owned());
         }
+
         let mut candidates = Vec::new();
         for name in labels.routers.keys() {
             candidates.extend(router::translate(self, service, labels, name, warnings));
         }
+
+        // Routers report the problems of the middleware that they use. A service that only defines
+        // middleware for others would get no warnings, so its definitions are checked here.
         if labels.routers.is_empty() {
-            // Otherwise, the routers report the middleware that they use.
             for name in labels.middlewares.keys().take(MAX_ALTERNATIVES) {
                 let mut steps = Steps::new(&self.definitions, name.protocol);
                 steps.add(service, &name.name);
-                warnings.extend(steps.warnings.into_iter().chain(steps.failure));
+                warnings.extend(steps.warnings);
+                warnings.extend(steps.failure.map(|failure| failure.to_string()));
             }
         }
-        merge::merge(candidates, warnings)
+
+        Ok(merge::merge(candidates, warnings)?)
     }
 }
 
@@ -126,17 +154,19 @@ fn is_exposed(
     instance: Option<&Instance<'_>>,
     service: &Service,
     labels: &Labels<'_>,
-) -> Result<bool, String> {
+) -> Result<bool, TranslateError> {
     let is_default = instance.is_some_and(|instance| instance.exposes_by_default);
     match labels.exposure {
         Exposure::Disabled => return Ok(false),
         Exposure::Enabled => {}
         Exposure::Unspecified if is_default => {}
-        Exposure::Unspecified | Exposure::Invalid => {
-            return Err("label traefik.enable=true is missing".to_owned());
-        }
+        Exposure::Unspecified | Exposure::Invalid => return Err(TranslateError::NotEnabled),
     }
-    instance.and_then(|instance| instance.exclusion(service)).map_or(Ok(true), Err)
+
+    match instance.and_then(|instance| instance.exclusion(service)) {
+        Some(exclusion) => Err(exclusion.into()),
+        None => Ok(true),
+    }
 }
 
 /// Returns whether the containers of a service without routes have the labels of a router, as for Traefik on a single host.
@@ -148,13 +178,21 @@ fn has_container_routers(service: &Service) -> bool {
     keys.any(|key| key.starts_with("traefik.http.routers."))
 }
 
+/// Limits the number and length of the warnings, and removes control characters.
 fn bounded(warnings: BTreeSet<String>) -> Vec<String> {
     let omitted = warnings.len().saturating_sub(MAX_WARNINGS);
-    // Warnings about routers sort after those about labels, and are more important.
-    let kept = warnings.into_iter().skip(omitted).map(|warning| {
+
+    // The last ones are kept: warnings about routers sort after the less important ones about
+    // labels.
+    let mut kept = Vec::new();
+    for warning in warnings.into_iter().skip(omitted) {
         let mut warning = warning.replace(char::is_control, " ");
         sanitize::truncate_middle(&mut warning, MAX_WARNING_BYTES);
-        warning
-    });
-    kept.chain((omitted > 0).then(|| format!("{omitted} more warnings are omitted"))).collect()
+        kept.push(warning);
+    }
+
+    if omitted > 0 {
+        kept.push(format!("{omitted} more warnings are omitted"));
+    }
+    kept
 }

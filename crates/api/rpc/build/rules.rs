@@ -4,18 +4,42 @@ use protox::prost_reflect::{
     DescriptorPool, DynamicMessage, MethodDescriptor, ReflectMessage, ServiceDescriptor, Value,
 };
 
+/// An RPC whose options are incomplete or contradictory.
+#[derive(thiserror::Error)]
+#[error("proto/{file}: rpc {method} {problem}")]
+pub struct InvalidRule {
+    file: String,
+    method: String,
+    problem: Problem,
+}
+
+/// Cargo shows the error of a build script in its `Debug` form.
+impl std::fmt::Debug for InvalidRule {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?}", self.to_string())
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Problem {
+    #[error(
+        "must declare its role and effect, for example with \
+         `{{ option (rule) = {{ role: ADMINS, effect: AUDITED }}; }}`; see proto/rpc/rules.proto"
+    )]
+    Missing,
+    #[error("cannot take a stream, because its service sets control_api or large_requests")]
+    LargeStream,
+}
+
 /// Returns the Rust expression of a slice with one `Method` per RPC, sorted by path.
-///
-/// # Errors
-///
-/// Returns a message for the developer if the options of an RPC are incomplete or contradictory.
-pub fn method_table(pool: &DescriptorPool) -> Result<String, String> {
+pub fn method_table(pool: &DescriptorPool) -> Result<String, InvalidRule> {
     let mut entries = Vec::new();
     for service in pool.services() {
         for method in service.methods() {
-            let entry = table_entry(&method).map_err(|problem| {
-                let file = service.parent_file();
-                format!("proto/{}: rpc {} {problem}", file.name(), method.name())
+            let entry = table_entry(&method).map_err(|problem| InvalidRule {
+                file: service.parent_file().name().to_owned(),
+                method: method.name().to_owned(),
+                problem,
             })?;
             entries.push(entry);
         }
@@ -26,11 +50,10 @@ pub fn method_table(pool: &DescriptorPool) -> Result<String, String> {
     Ok(format!("&[\n{}]", entries.concat()))
 }
 
-fn table_entry(method: &MethodDescriptor) -> Result<String, &'static str> {
+fn table_entry(method: &MethodDescriptor) -> Result<String, Problem> {
     let (Some(role), Some(effect)) = (rule_field(method, "role"), rule_field(method, "effect"))
     else {
-        return Err("must declare its role and effect, for example with \
-            `{ option (rule) = { role: ADMINS, effect: AUDITED }; }`; see proto/rpc/rules.proto");
+        return Err(Problem::Missing);
     };
     let replica_read = match rule_field(method, "replica_read") {
         Some(kind) => format!("Some(ReadKind::{kind})"),
@@ -40,7 +63,7 @@ fn table_entry(method: &MethodDescriptor) -> Result<String, &'static str> {
     let service = method.parent_service();
     let has_large_requests = is_control_api(service) || has_flag(service, "swarm.large_requests");
     if has_large_requests && method.is_client_streaming() {
-        return Err("cannot take a stream, because its service sets control_api or large_requests");
+        return Err(Problem::LargeStream);
     }
 
     let path = format!("/{}/{}", service.full_name(), method.name());

@@ -72,6 +72,7 @@ impl RequiredRole {
         if is_allowed {
             return Ok(());
         }
+
         let method = path.rsplit('/').next().unwrap_or_default();
         let message = format!(
             "client {} has the role {}: {method} is restricted to {allowed_callers}",

@@ -39,6 +39,7 @@ impl<'a> Location<'a> {
         if url.starts_with('/') {
             return Ok(Self::Directory(url));
         }
+
         let rest = url.strip_prefix("s3:").filter(|rest| !rest.contains(['@', '?', '#', ' ']));
         let rest = rest.ok_or(InvalidUrl)?;
         let (scheme, rest) = rest.split_once("://").unwrap_or(("https", rest));

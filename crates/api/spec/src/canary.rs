@@ -13,7 +13,10 @@ pub fn validate(spec: &ServiceSpec) -> Result<(), CanaryError> {
     if !matches!(spec.mode(), Mode::Replicated(_)) {
         return Err(CanaryError::Mode(spec.mode_name()));
     }
-    exclusive_setting(spec).map_or(Ok(()), |setting| Err(CanaryError::Exclusive(setting)))
+    match exclusive_setting(spec) {
+        Some(setting) => Err(CanaryError::Exclusive(setting)),
+        None => Ok(()),
+    }
 }
 
 /// Describes the setting that prevents two tasks of a slot from running at once, if there is one.
@@ -25,6 +28,7 @@ pub fn exclusive_setting(spec: &ServiceSpec) -> Option<String> {
     if task.has_static_address() {
         return Some("a static address".into());
     }
+
     let service = Service { spec: Some(spec.clone()), ..Service::default() };
     let volume = claim::claims(&service, task, 1).into_iter().find(|claim| claim.is_stateful())?;
     Some(format!("volume {}, which has a single writer", volume.mount.source))

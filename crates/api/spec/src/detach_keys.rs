@@ -44,14 +44,18 @@ impl DetachKeys {
     pub fn filter(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::with_capacity(input.len());
         for byte in input {
+            // The sequence is interrupted, so the withheld keys were ordinary input.
             if *byte != self.keys[self.matched_len] {
                 output.extend_from_slice(&self.keys[..self.matched_len]);
                 self.matched_len = 0;
             }
+
+            // The byte that interrupted the sequence may start it again.
             if *byte != self.keys[self.matched_len] {
                 output.push(*byte);
                 continue;
             }
+
             self.matched_len += 1;
             if self.matched_len == self.keys.len() {
                 self.matched_len = 0;

@@ -31,14 +31,19 @@ impl<'a> From<&'a ConfigReference> for File<'a> {
 impl File<'_> {
     /// Returns the absolute path in the container. `.` and `..` are resolved lexically, as in Docker.
     pub fn path(&self) -> String {
-        let path =
-            self.target.map(|t| t.name.as_str()).filter(|p| !p.is_empty()).unwrap_or(self.name);
+        let path = match self.target {
+            Some(target) if !target.name.is_empty() => &target.name,
+            _ => self.name,
+        };
         let dir = if path.starts_with('/') { "" } else { self.dir };
+
         let mut components = Vec::new();
         for component in dir.split('/').chain(path.split('/')) {
             match component {
                 "" | "." => {}
-                ".." => components.truncate(components.len().saturating_sub(1)),
+                ".." => {
+                    components.pop();
+                }
                 name => components.push(name),
             }
         }

@@ -9,14 +9,46 @@ use std::time::SystemTime;
 
 pub use object::ObjectFilter;
 pub use pattern::Patterns;
+use pattern::{MAX_PATTERN_LEN, MAX_PATTERNS};
 use serde_json::Value;
 use swarm_api::time::to_nanos;
 use swarm_api::{Filters, timestamp};
 
 /// Error returned for an invalid filter.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct FilterError(String);
+pub enum FilterError {
+    #[error("invalid filter '{0}': expected key=value")]
+    Syntax(String),
+    /// The key, or the value of `key=value`, is not allowed.
+    #[error("invalid filter '{filter}': expected one of {allowed}")]
+    NotAllowed { filter: String, allowed: String },
+    #[error("invalid filters: {0}")]
+    Json(String),
+    #[error("invalid filter '{key}'; supported filters: {allowed}")]
+    UnsupportedKey { key: String, allowed: String },
+    #[error("invalid filters: too many values ({0}, maximum {MAX_JSON_VALUES})")]
+    TooManyValues(usize),
+    #[error("more than one until filter specified")]
+    RepeatedUntil,
+    #[error(
+        "invalid filter 'until={0}': expected a timestamp (e.g. 2026-01-02T15:04:05Z) or a \
+         duration (e.g. 10m)"
+    )]
+    Until(String),
+    #[error("invalid filter '{key}': {count} patterns, at most {MAX_PATTERNS} are allowed")]
+    TooManyPatterns { key: String, count: usize },
+    #[error(
+        "invalid filter '{key}': a pattern has {bytes} bytes, at most {MAX_PATTERN_LEN} are allowed"
+    )]
+    PatternTooLong { key: String, bytes: usize },
+    #[error(
+        "invalid filter '{key}={pattern}': Unicode classes and the flags u and x are not \
+         supported; use a class such as [a-z]"
+    )]
+    UnicodePattern { key: String, pattern: String },
+    #[error("invalid filter '{key}={pattern}': too complex; use smaller repetition counts")]
+    PatternTooComplex { key: String, pattern: String },
+}
 
 type Result<T> = std::result::Result<T, FilterError>;
 type Labels = BTreeMap<String, String>;
@@ -46,9 +78,10 @@ impl Filter {
     /// Parses `key=value`. Fails unless `keys` allows the key and the value.
     pub fn parse(text: &str, keys: &[FilterKey<'_>]) -> Result<Self> {
         let Some((key, value)) = text.split_once('=') else {
-            return Err(FilterError(format!("invalid filter '{text}': expected key=value")));
+            return Err(FilterError::Syntax(text.to_owned()));
         };
         let filter = Self { key: key.trim().to_lowercase(), value: value.trim().to_owned() };
+
         let names: Vec<&str> = keys.iter().map(|(name, _)| *name).collect();
         if !names.contains(&filter.key.as_str()) {
             return Err(not_one_of(&filter.key, &names));
@@ -59,7 +92,7 @@ impl Filter {
 }
 
 fn not_one_of(filter: &str, allowed: &[&str]) -> FilterError {
-    FilterError(format!("invalid filter '{filter}': expected one of {}", allowed.join(", ")))
+    FilterError::NotAllowed { filter: filter.to_owned(), allowed: allowed.join(", ") }
 }
 
 /// Filter values, grouped by key.
@@ -79,8 +112,9 @@ impl FilterSet {
         if text.is_empty() {
             return Ok(Self::default());
         }
-        let invalid = || FilterError(format!("invalid filters: {text}"));
+        let invalid = || FilterError::Json(text.to_owned());
         let Ok(Value::Object(keys)) = serde_json::from_str(text) else { return Err(invalid()) };
+
         let mut set = BTreeMap::new();
         for (key, values) in keys {
             let values: Vec<String> = match values {
@@ -90,19 +124,18 @@ impl FilterSet {
                 }
                 list => serde_json::from_value(list).map_err(|_| invalid())?,
             };
+
             if !allowed.contains(&key.as_str()) {
-                let allowed = allowed.join(", ");
-                let message = format!("invalid filter '{key}'; supported filters: {allowed}");
-                return Err(FilterError(message));
+                return Err(FilterError::UnsupportedKey { key, allowed: allowed.join(", ") });
             }
             set.insert(key, values);
         }
-        match set.values().map(Vec::len).sum() {
-            0..=MAX_JSON_VALUES => Ok(Self(set)),
-            count => Err(FilterError(format!(
-                "invalid filters: too many values ({count}, maximum {MAX_JSON_VALUES})"
-            ))),
+
+        let count = set.values().map(Vec::len).sum();
+        if count > MAX_JSON_VALUES {
+            return Err(FilterError::TooManyValues(count));
         }
+        Ok(Self(set))
     }
 
     /// Returns the filters in the format of the Docker API.
@@ -112,14 +145,16 @@ impl FilterSet {
 
     /// Converts to the filters that the managers evaluate: ID prefixes, name prefixes and labels.
     pub fn to_object_filters(&self) -> Filters {
-        let label = |text: &String| {
-            let (name, value) = split_label(text);
-            (name.to_owned(), value.unwrap_or_default().to_owned())
-        };
+        let labels = self
+            .values("label")
+            .iter()
+            .map(|filter| split_label(filter))
+            .map(|(name, value)| (name.to_owned(), value.unwrap_or_default().to_owned()))
+            .collect();
         Filters {
             ids: self.values("id").to_vec(),
             name_prefixes: self.values("name").to_vec(),
-            labels: self.values("label").iter().map(label).collect(),
+            labels,
             names: Vec::new(),
         }
     }
@@ -169,14 +204,11 @@ impl FilterSet {
         let text = match self.values("until") {
             [] => return Ok(None),
             [text] => text,
-            _ => return Err(FilterError("more than one until filter specified".to_owned())),
+            _ => return Err(FilterError::RepeatedUntil),
         };
-        let until = timestamp::parse(text, SystemTime::now()).ok_or_else(|| {
-            FilterError(format!(
-                "invalid filter 'until={text}': expected a timestamp (e.g. \
-                 2026-01-02T15:04:05Z) or a duration (e.g. 10m)"
-            ))
-        })?;
+
+        let until = timestamp::parse(text, SystemTime::now())
+            .ok_or_else(|| FilterError::Until(text.clone()))?;
         Ok(Some(to_nanos(&until)))
     }
 }
@@ -210,13 +242,14 @@ mod tests {
             assert!(FilterSet::from_json(invalid, &["id"]).is_err(), "{invalid}");
         }
         let error = FilterSet::from_json(r#"{"nam":["x"]}"#, &["id", "name"]).unwrap_err();
-        assert_eq!(error.0, "invalid filter 'nam'; supported filters: id, name");
+        assert_eq!(error.to_string(), "invalid filter 'nam'; supported filters: id, name");
     }
 
     #[test]
     fn rejects_unknown_keys_and_values() {
-        let error =
-            |text| Filter::parse(text, &[("id", &[]), ("dangling", BOOL_VALUES)]).unwrap_err().0;
+        let error = |text| {
+            Filter::parse(text, &[("id", &[]), ("dangling", BOOL_VALUES)]).unwrap_err().to_string()
+        };
         assert_eq!(error("x=1"), "invalid filter 'x': expected one of id, dangling");
         assert_eq!(
             error("dangling=no"),
@@ -237,7 +270,7 @@ mod tests {
     fn invalid_filter_value_error_lists_allowed_values() {
         let allowed: &[(&str, &[&str])] = &[("name", BOOL_VALUES), ("label", &[])];
         assert!(filters(r#"{"name":["true","0"]}"#).validate(allowed).is_ok());
-        let message = filters(r#"{"name":["maybe"]}"#).validate(allowed).unwrap_err().0;
+        let message = filters(r#"{"name":["maybe"]}"#).validate(allowed).unwrap_err().to_string();
         assert_eq!(message, "invalid filter 'name=maybe': expected one of true, false, 1, 0");
     }
 

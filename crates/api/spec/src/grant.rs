@@ -115,7 +115,9 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
         auto_update,
         routes,
     } = spec;
+
     allow_annotations(annotations.as_ref());
+
     // Task counts are bounded by the stack's quota.
     match mode {
         None
@@ -126,27 +128,29 @@ pub fn service_grants(spec: &ServiceSpec) -> Vec<Grant> {
             | Mode::GlobalJob(GlobalJobMode {}),
         ) => {}
     }
-    autoscale.iter().for_each(
-        |Autoscale {
-             min: _,
-             max: _,
-             cpu_percent: _,
-             cooldown: _,
-             requests_per_second: _,
-             idle: _,
-         }| {},
-    );
+    if let Some(autoscale) = autoscale {
+        let Autoscale {
+            min: _,
+            max: _,
+            cpu_percent: _,
+            cooldown: _,
+            requests_per_second: _,
+            idle: _,
+        } = autoscale;
+    }
     // A dependency only affects the service that declares it.
     for Dependency { service: _, condition: _, ordering_only: _, restart: _ } in depends_on {}
     canary.iter().for_each(allow_canary);
-    auto_update.iter().for_each(|AutoUpdate { semver: _, interval: _ }| {});
+    if let Some(AutoUpdate { semver: _, interval: _ }) = auto_update {}
     update.iter().chain(rollback).for_each(allow_update_config);
 
     let mut grants: Vec<Grant> = task.iter().flat_map(task_grants).collect();
     grants.extend(endpoint.iter().flat_map(endpoint_grants));
     grants.extend(routes.iter().filter_map(route_grant));
     grants.extend(schedule.iter().filter_map(schedule_grant));
-    grants.extend((*priority > 0).then_some(Grant::Priority(*priority)));
+    if *priority > 0 {
+        grants.push(Grant::Priority(*priority));
+    }
     grants
 }
 
@@ -173,6 +177,7 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
         ipam_options: _,
         config_from: _,
     } = spec;
+
     allow_annotations(annotations.as_ref());
     if *ingress {
         return Some("the ingress role".into());
@@ -180,10 +185,13 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
     if Driver::from_spec(Some(spec)) != Driver::Overlay {
         return Some(format!("driver {driver}"));
     }
-    ipam.iter().find_map(|IpamConfig { subnet, ip_range: _, gateway: _, reserved: _ }| {
-        let is_large = subnet.parse::<ipnet::Ipv4Net>().ok()?.prefix_len() < MIN_SUBNET_PREFIX;
-        is_large.then(|| format!("subnet {subnet} (larger than /{MIN_SUBNET_PREFIX})"))
-    })
+
+    for IpamConfig { subnet, ip_range: _, gateway: _, reserved: _ } in ipam {
+        if subnet.parse::<ipnet::Ipv4Net>().is_ok_and(|net| net.prefix_len() < MIN_SUBNET_PREFIX) {
+            return Some(format!("subnet {subnet} (larger than /{MIN_SUBNET_PREFIX})"));
+        }
+    }
+    None
 }
 
 /// Returns the first admin-only setting of a secret. Always returns `None`, because templates can read only the secrets
@@ -212,14 +220,17 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
         force_update: _,
         singleton: _,
     } = task;
-    restart
-        .iter()
-        .for_each(|RestartPolicy { condition: _, delay: _, max_attempts: _, window: _ }| {});
+
+    if let Some(RestartPolicy { condition: _, delay: _, max_attempts: _, window: _ }) = restart {}
     placement.iter().for_each(allow_placement);
 
-    log_driver.iter().for_each(|LogDriver { name: _, options: _ }| {});
-    let remote_driver = log_driver.as_ref().filter(|driver| !log_driver::is_local(driver));
-    let mut grants = Vec::from_iter(remote_driver.cloned().map(Grant::LogDriver));
+    let mut grants = Vec::new();
+    if let Some(driver @ LogDriver { name: _, options: _ }) = log_driver
+        && !log_driver::is_local(driver)
+    {
+        grants.push(Grant::LogDriver(driver.clone()));
+    }
+
     // The managers check the network's owner, and scope the aliases to the stack.
     for network in networks {
         let NetworkAttachmentConfig {
@@ -237,9 +248,10 @@ fn task_grants(task: &TaskSpec) -> Vec<Grant> {
             grants.push(Grant::HostAccess(format!("the {target} network")));
         }
     }
+
     grants.extend(container.iter().flat_map(container::grants));
     grants.extend(cgroup::grants(task));
-    for ResourceRequirements { limits, reservations } in resources.as_slice() {
+    if let Some(ResourceRequirements { limits, reservations }) = resources {
         grants.extend(limits.iter().chain(reservations).filter_map(resources_grant));
     }
     grants
@@ -254,7 +266,7 @@ fn interface_grant(interface: &InterfaceConfig) -> Option<Grant> {
 fn resources_grant(resources: &Resources) -> Option<Grant> {
     // CPU and memory are bounded by the stack's quota.
     let Resources { nano_cpus: _, memory_bytes: _, pids, generic } = resources;
-    generic.iter().for_each(|GenericResource { kind: _, count: _, names: _ }| {});
+    for GenericResource { kind: _, count: _, names: _ } in generic {}
     (*pids > MAX_PIDS).then_some(Grant::Pids(*pids))
 }
 
@@ -286,7 +298,7 @@ fn schedule_grant(schedule: &Schedule) -> Option<Grant> {
 
 /// Allows any annotations. The managers check that the stack owns the name and that the labels keep the object in the stack.
 fn allow_annotations(annotations: Option<&Annotations>) {
-    annotations.into_iter().for_each(|Annotations { name: _, labels: _ }| {});
+    if let Some(Annotations { name: _, labels: _ }) = annotations {}
 }
 
 /// Allows any update config. The destructuring forces new fields to be classified.
@@ -318,6 +330,6 @@ fn allow_canary(config: &CanaryConfig) {
 /// Allows any placement. The destructuring forces new fields to be classified.
 fn allow_placement(placement: &Placement) {
     let Placement { constraints: _, preferences, max_replicas: _, platforms } = placement;
-    preferences.iter().for_each(|PlacementPreference { spread: _ }| {});
-    platforms.iter().for_each(|Platform { architecture: _, os: _ }| {});
+    for PlacementPreference { spread: _ } in preferences {}
+    for Platform { architecture: _, os: _ } in platforms {}
 }

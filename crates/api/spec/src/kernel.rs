@@ -95,6 +95,7 @@ pub fn is_signal(text: &str) -> bool {
     if let Ok(number) = text.parse::<u32>() {
         return (1..=MAX_SIGNAL).contains(&number);
     }
+
     let upper = text.to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
     match name.strip_prefix("RTMIN") {

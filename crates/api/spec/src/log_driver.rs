@@ -148,6 +148,7 @@ impl Config {
         if driver == Driver::None {
             return Ok(Self::default());
         }
+
         for (key, value) in options {
             if !is_listed(COMMON_OPTIONS, key) && !is_listed(driver.options(), key) {
                 return Err(LogDriverError::Option { key: key.clone(), driver });
@@ -156,17 +157,22 @@ impl Config {
                 return Err(options::invalid(key, format!("longer than {MAX_VALUE_SIZE} bytes")));
             }
         }
+
         let options = Options(options);
         check_mode(options)?;
         options.flag("cache-disabled")?;
         let mut delivery = Delivery::default();
         let destination = Destination::parse(driver, options, &mut delivery)?;
+
+        // With a remote driver, the local log is what Docker calls the cache. `max-size` and
+        // `max-file` take precedence for a driver that has both.
         let mut config = Self { destination, delivery, ..Self::default() };
-        let cache = config.destination.is_some().then_some(("cache-max-size", "cache-max-file"));
-        for (size, files) in cache.into_iter().chain([("max-size", "max-file")]) {
-            config.max_size = options.size(size)?.or(config.max_size);
-            config.max_files = options.number(files, 1..=MAX_FILES)?.or(config.max_files);
+        if config.destination.is_some() {
+            config.max_size = options.size("cache-max-size")?;
+            config.max_files = options.number("cache-max-file", 1..=MAX_FILES)?;
         }
+        config.max_size = options.size("max-size")?.or(config.max_size);
+        config.max_files = options.number("max-file", 1..=MAX_FILES)?.or(config.max_files);
         Ok(config)
     }
 }
@@ -181,6 +187,7 @@ fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
     if let Some(mode) = mode.filter(|mode| !matches!(*mode, "blocking" | "non-blocking")) {
         return Err(options::invalid("mode", format!("logging mode not supported: {mode}")));
     }
+
     if options.get("max-buffer-size").is_some() && mode != Some("non-blocking") {
         let reason = "max-buffer-size option is only supported with 'mode=non-blocking'";
         return Err(options::invalid("max-buffer-size", reason));
@@ -193,14 +200,25 @@ fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
 pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
     let mut options = driver.options.clone();
     options.retain(|key, value| !credentials::is_redacted(key, value));
-    let check_as = |kind| match Config::parse(kind, &options) {
+
+    if !driver.name.is_empty() {
+        return check_present_options(Driver::parse(&driver.name)?, &options);
+    }
+    if Driver::LISTED.into_iter().any(|kind| check_present_options(kind, &options).is_ok()) {
+        return Ok(());
+    }
+    // No driver accepts the options, so report why the default one does not.
+    check_present_options(Driver::JsonFile, &options)
+}
+
+/// Like [`Config::parse`], but allows required options to be missing.
+fn check_present_options(
+    driver: Driver,
+    options: &BTreeMap<String, String>,
+) -> Result<(), LogDriverError> {
+    match Config::parse(driver, options) {
         Ok(_) | Err(LogDriverError::Missing(_)) => Ok(()),
         Err(error) => Err(error),
-    };
-    match driver.name.as_str() {
-        "" if Driver::LISTED.into_iter().any(|kind| check_as(kind).is_ok()) => Ok(()),
-        "" => check_as(Driver::JsonFile),
-        name => check_as(Driver::parse(name)?),
     }
 }
 
@@ -208,10 +226,11 @@ pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
 /// files on the host.
 pub fn is_local(driver: &LogDriver) -> bool {
     let LogDriver { name, options } = driver;
-    let is_local = |key: &String| is_listed(COMMON_OPTIONS, key) || is_listed(FILE_OPTIONS, key);
     match name.as_str() {
         "none" => true,
-        "" | "json-file" | "local" => options.keys().all(is_local),
+        "" | "json-file" | "local" => {
+            options.keys().all(|key| is_listed(COMMON_OPTIONS, key) || is_listed(FILE_OPTIONS, key))
+        }
         _ => false,
     }
 }

@@ -11,29 +11,37 @@ pub fn check_volume_options(
     driver: &str,
     options: &BTreeMap<String, String>,
 ) -> Result<(), MountError> {
-    if !is_local_driver(driver) {
+    if !is_local_driver(driver) || options.is_empty() {
         return Ok(());
     }
     if let Some(key) = options.keys().find(|key| !["type", "o", "device"].contains(&key.as_str())) {
         return Err(MountError::VolumeOption(format!("invalid option: {key:?}")));
     }
-    let has = |key: &str| options.get(key).is_some_and(|value: &String| !value.is_empty());
-    if options.is_empty() || (has("type") && has("device")) {
-        return Ok(());
+
+    for required in ["type", "device"] {
+        if options.get(required).is_none_or(String::is_empty) {
+            let reason = format!("missing required option: {required:?}");
+            return Err(MountError::VolumeOption(reason));
+        }
     }
-    let missing = if has("type") { "device" } else { "type" };
-    Err(MountError::VolumeOption(format!("missing required option: {missing:?}")))
+    Ok(())
 }
 
 /// Rejects a subpath that is absolute or leaves its volume or image. Symlinks are checked when it is mounted.
 pub fn check_subpath(subpath: &str) -> Result<(), MountError> {
-    let depth = subpath.split('/').try_fold(0_usize, |depth, name| match name {
-        "" | "." => Some(depth),
-        ".." => depth.checked_sub(1),
-        _ => Some(depth + 1),
-    });
-    let is_local = depth.is_some() && !subpath.starts_with('/') && !subpath.contains('\0');
-    if is_local { Ok(()) } else { Err(MountError::Subpath) }
+    if subpath.starts_with('/') || subpath.contains('\0') {
+        return Err(MountError::Subpath);
+    }
+
+    let mut depth = 0_usize;
+    for name in subpath.split('/') {
+        match name {
+            "" | "." => {}
+            ".." => depth = depth.checked_sub(1).ok_or(MountError::Subpath)?,
+            _ => depth += 1,
+        }
+    }
+    Ok(())
 }
 
 /// Validates the subpath and the read-only options of a mount.
@@ -54,9 +62,8 @@ pub fn check_options(mount: &Mount) -> Result<(), MountError> {
 
 /// Validates a tmpfs option other than the size and mode.
 pub fn check_tmpfs_option(option: &str) -> Result<(), MountError> {
-    let is_number = |text: &str| text.parse::<u32>().is_ok();
     let is_valid = match option.split_once('=') {
-        Some(("uid" | "gid" | "nr_inodes", value)) => is_number(value),
+        Some(("uid" | "gid" | "nr_inodes", value)) => value.parse::<u32>().is_ok(),
         _ => matches!(option, "exec" | "noexec"),
     };
     if is_valid {
@@ -150,6 +157,7 @@ pub(crate) fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
             rest = remainder;
             continue;
         };
+
         let unclosed = || MountError::UnterminatedQuote(text.to_owned());
         // A doubled quote is an escaped quote. Mask those with two other bytes to find the closing quote at the same offset.
         let masked = quoted.replace("\"\"", "\0\0");
@@ -176,138 +184,51 @@ impl MountBuilder {
             Some((key, value)) => (key.to_ascii_lowercase(), Some(value)),
             None => (field.to_ascii_lowercase(), None),
         };
-        let is_flag =
-            matches!(key.as_str(), "readonly" | "ro" | "volume-nocopy" | "bind-create-src");
-        let value = match value {
-            Some(value) => value,
-            None if is_flag => "true",
-            None => return Err(MountError::NoValue(field.to_owned())),
+        let key = key.as_str();
+        let value = match (key, value) {
+            (_, Some(value)) => value,
+            ("readonly" | "ro" | "volume-nocopy" | "bind-create-src", None) => "true",
+            (_, None) => return Err(MountError::NoValue(field.to_owned())),
         };
-        match key.split_once('-') {
-            Some(("bind", option)) => self.parse_bind_option(option, &key, field, value),
-            Some(("volume", option)) => self.parse_volume_option(option, &key, field, value),
-            Some(("tmpfs", option)) => self.parse_tmpfs_option(option, &key, field, value),
-            Some(("image", "subpath")) => {
-                self.seen_prefixes.push("image");
-                value.clone_into(&mut self.mount.image_subpath);
-                Ok(())
-            }
-            _ => self.parse_common_option(&key, field, value),
-        }
-    }
 
-    fn parse_common_option(
-        &mut self,
-        key: &str,
-        field: &str,
-        value: &str,
-    ) -> Result<(), MountError> {
+        let mount = &mut self.mount;
         match key {
-            "type" => {
-                let kind = match value.to_ascii_lowercase().as_str() {
-                    "volume" => Type::Volume,
-                    "bind" => Type::Bind,
-                    "tmpfs" => Type::Tmpfs,
-                    "image" => Type::Image,
-                    other @ ("npipe" | "cluster") => {
-                        let hint = "expected volume, bind, tmpfs or image";
-                        return Err(MountError::Unsupported(format!("mount type '{other}'"), hint));
-                    }
-                    _ => {
-                        return Err(invalid_value(
-                            key,
-                            value,
-                            "must be volume, bind, tmpfs or image",
-                        ));
-                    }
-                };
-                self.mount.set_type(kind);
-            }
-            "source" | "src" => self.mount.source = value.to_owned(),
-            "target" | "dst" | "destination" => self.mount.target = value.to_owned(),
-            "readonly" | "ro" => self.mount.read_only = parse_bool(key, value)?,
+            "type" => mount.set_type(parse_type(value)?),
+            "source" | "src" => mount.source = value.to_owned(),
+            "target" | "dst" | "destination" => mount.target = value.to_owned(),
+            "readonly" | "ro" => mount.read_only = parse_bool(key, value)?,
             // `consistency` applies only to Docker Desktop and is ignored.
             "consistency" => {}
-            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
-        }
-        Ok(())
-    }
 
-    fn parse_bind_option(
-        &mut self,
-        option: &str,
-        key: &str,
-        field: &str,
-        value: &str,
-    ) -> Result<(), MountError> {
-        self.seen_prefixes.push("bind");
-        match (option, value) {
-            ("propagation", "private" | "rprivate" | "slave" | "rslave" | "shared" | "rshared") => {
-                self.mount.bind_propagation = value.to_owned();
-            }
-            ("propagation", _) => {
-                return Err(invalid_value(key, value, "must be [r]private, [r]slave or [r]shared"));
-            }
-            ("nonrecursive", _) => self.mount.bind_nonrecursive = parse_bool(key, value)?,
-            ("recursive", "enabled") => self.mount.bind_nonrecursive = false,
-            ("recursive", "disabled") => self.mount.bind_nonrecursive = true,
-            ("recursive", "writable") => self.mount.bind_read_only_nonrecursive = true,
-            ("recursive", "readonly") => self.mount.bind_read_only_force_recursive = true,
-            ("recursive", _) => {
-                let allowed = "must be enabled, disabled, writable or readonly";
-                return Err(invalid_value(key, value, allowed));
-            }
-            ("create-src", _) => self.mount.bind_create_source = parse_bool(key, value)?,
-            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
-        }
-        Ok(())
-    }
+            "bind-propagation" => mount.bind_propagation = parse_propagation(value)?,
+            "bind-nonrecursive" => mount.bind_nonrecursive = parse_bool(key, value)?,
+            "bind-recursive" => set_bind_recursion(mount, value)?,
+            "bind-create-src" => mount.bind_create_source = parse_bool(key, value)?,
 
-    fn parse_volume_option(
-        &mut self,
-        option: &str,
-        key: &str,
-        field: &str,
-        value: &str,
-    ) -> Result<(), MountError> {
-        self.seen_prefixes.push("volume");
-        let pair = || {
-            let (k, v) = value.split_once('=').unwrap_or((value, ""));
-            (k.to_owned(), v.to_owned())
-        };
-        match option {
-            "nocopy" => self.mount.volume_nocopy = parse_bool(key, value)?,
-            "label" => {
-                self.mount.volume_labels.extend([pair()]);
-            }
-            "driver" => value.clone_into(&mut self.mount.volume_driver),
-            "opt" => self.mount.volume_driver_opts.extend([pair()]),
-            "subpath" => value.clone_into(&mut self.mount.volume_subpath),
-            _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
-        }
-        Ok(())
-    }
+            "volume-nocopy" => mount.volume_nocopy = parse_bool(key, value)?,
+            "volume-label" => insert_pair(&mut mount.volume_labels, value),
+            "volume-driver" => mount.volume_driver = value.to_owned(),
+            "volume-opt" => insert_pair(&mut mount.volume_driver_opts, value),
+            "volume-subpath" => mount.volume_subpath = value.to_owned(),
 
-    fn parse_tmpfs_option(
-        &mut self,
-        option: &str,
-        key: &str,
-        field: &str,
-        value: &str,
-    ) -> Result<(), MountError> {
-        self.seen_prefixes.push("tmpfs");
-        match option {
-            "size" => {
-                self.mount.tmpfs_size_bytes = size::parse_ram(value)
+            "tmpfs-size" => {
+                mount.tmpfs_size_bytes = size::parse_ram(value)
                     .map_err(|_| invalid_value(key, value, "expected a size such as 64m"))?;
             }
-            "mode" => {
-                self.mount.tmpfs_mode = u32::from_str_radix(value, 8).map_err(|_| {
+            "tmpfs-mode" => {
+                mount.tmpfs_mode = u32::from_str_radix(value, 8).map_err(|_| {
                     invalid_value(key, value, "expected an octal mode such as 1777")
                 })?;
             }
+
+            "image-subpath" => mount.image_subpath = value.to_owned(),
             _ => return Err(MountError::UnknownOption { key: key.into(), field: field.into() }),
         }
+
+        // The type may follow its options, so `finish` checks that they match.
+        let prefix =
+            ["bind", "volume", "tmpfs", "image"].into_iter().find(|prefix| key.starts_with(prefix));
+        self.seen_prefixes.extend(prefix);
         Ok(())
     }
 
@@ -325,10 +246,56 @@ impl MountBuilder {
         if self.mount.source.is_empty() && self.mount.r#type() == Type::Image {
             return Err(MountError::NoImage);
         }
+
         check_volume_options(&self.mount.volume_driver, &self.mount.volume_driver_opts)?;
         check_options(&self.mount)?;
         Ok(self.mount)
     }
+}
+
+fn parse_type(value: &str) -> Result<Type, MountError> {
+    match value.to_ascii_lowercase().as_str() {
+        "volume" => Ok(Type::Volume),
+        "bind" => Ok(Type::Bind),
+        "tmpfs" => Ok(Type::Tmpfs),
+        "image" => Ok(Type::Image),
+        other @ ("npipe" | "cluster") => {
+            let hint = "expected volume, bind, tmpfs or image";
+            Err(MountError::Unsupported(format!("mount type '{other}'"), hint))
+        }
+        _ => Err(invalid_value("type", value, "must be volume, bind, tmpfs or image")),
+    }
+}
+
+fn parse_propagation(value: &str) -> Result<String, MountError> {
+    match value {
+        "private" | "rprivate" | "slave" | "rslave" | "shared" | "rshared" => Ok(value.to_owned()),
+        _ => Err(invalid_value(
+            "bind-propagation",
+            value,
+            "must be [r]private, [r]slave or [r]shared",
+        )),
+    }
+}
+
+fn set_bind_recursion(mount: &mut Mount, value: &str) -> Result<(), MountError> {
+    match value {
+        "enabled" => mount.bind_nonrecursive = false,
+        "disabled" => mount.bind_nonrecursive = true,
+        "writable" => mount.bind_read_only_nonrecursive = true,
+        "readonly" => mount.bind_read_only_force_recursive = true,
+        _ => {
+            let allowed = "must be enabled, disabled, writable or readonly";
+            return Err(invalid_value("bind-recursive", value, allowed));
+        }
+    }
+    Ok(())
+}
+
+/// Inserts `KEY=VALUE`, or `KEY` with an empty value.
+fn insert_pair(map: &mut BTreeMap<String, String>, pair: &str) {
+    let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+    map.insert(key.to_owned(), value.to_owned());
 }
 
 fn invalid_value(key: &str, value: &str, allowed: &'static str) -> MountError {

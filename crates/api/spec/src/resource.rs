@@ -29,15 +29,13 @@ pub enum ResourceError {
 pub fn parse_cpus(text: &str) -> Result<i64, ResourceError> {
     let error = || ResourceError::Cpus(text.to_owned());
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let is_all_digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
-    if text.is_empty()
-        || text == "."
-        || fraction.len() > 9
-        || !is_all_digits(whole)
-        || !is_all_digits(fraction)
-    {
+    let is_decimal = whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit());
+    let has_digits = !whole.is_empty() || !fraction.is_empty();
+    if !is_decimal || !has_digits || fraction.len() > 9 {
         return Err(error());
     }
+
+    // Padding the fraction to nine digits multiplies by 10^9 without rounding.
     let padded = format!("{whole}{fraction:0<9}");
     padded.parse().map_err(|_| error())
 }
@@ -64,6 +62,7 @@ pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, Reso
         if kind.is_empty() || value.is_empty() || value.contains(',') {
             return Err(invalid("expected KIND=NUMBER, or one KIND=NAME per named resource"));
         }
+
         let existing = resources.iter_mut().find(|resource| resource.kind == kind);
         match (value.parse::<i64>(), existing) {
             (Ok(count), None) if count >= 0 => {

@@ -4,12 +4,18 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use swarm_api::cgroup::CgroupError;
+use swarm_api::gpu::GpuError;
+use swarm_api::hook::InvalidHook;
+use swarm_api::host_access::InvalidDeviceRule;
+use swarm_api::interface::InterfaceError;
 use swarm_api::mount::Type;
+use swarm_api::name::NameError;
 use swarm_api::{
     ContainerSpec, HostAccess, IpcMode, Mount, PortConfig, TaskSpec, host_access, limits, name,
 };
-use swarm_reference::ImageRef;
-use swarm_template as template;
+use swarm_reference::{ImageRef, ImageRefError};
+use swarm_template::{self as template, TemplateError};
 
 use crate::{file_target, hosts, kernel};
 
@@ -20,17 +26,107 @@ const MAX_DOMAINNAME_LEN: usize = 64;
 
 /// The reason that no node can run a spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Unrunnable(String);
+pub enum Unrunnable {
+    #[error("network {name} cannot be combined with network {other}: attach to only one of them")]
+    ExclusiveNetwork { name: String, other: String },
+    #[error(
+        "a service on network {0} cannot publish ports in ingress mode because its tasks are not \
+         attached to a swarm network; use mode=host or another network"
+    )]
+    IngressWithoutNetwork(String),
+    #[error("network {0} does not support interface settings")]
+    InterfaceOnPredefinedNetwork(String),
+    #[error("duplicate interface name {0}")]
+    DuplicateInterface(String),
+    #[error(
+        "a service that uses the network of service {service} cannot have {setting}: move the \
+         setting to {service}"
+    )]
+    JoinedNetworkSetting { service: String, setting: &'static str },
+    #[error(
+        "invalid domainname {0:?}: expected at most {MAX_DOMAINNAME_LEN} letters, digits and \
+         characters of \"-_.\""
+    )]
+    Domainname(String),
+    #[error("invalid host entry {0:?}: expected \"IP NAME\"")]
+    HostEntry(String),
+    #[error("invalid dns server {0:?}: expected an IP address")]
+    DnsServer(String),
+    #[error("invalid dns search domain or option {0:?}: must not be empty or contain whitespace")]
+    DnsEntry(String),
+    #[error("invalid sysctl {0:?}: expected a name such as a.b.c")]
+    Sysctl(String),
 
-fn invalid(error: impl std::fmt::Display) -> Unrunnable {
-    Unrunnable(error.to_string())
+    #[error("hostname and domainname cannot be set in the host's UTS namespace")]
+    NameInHostUts,
+    #[error("the PID namespace can be shared with either the host or a service")]
+    SeveralPidModes,
+    #[error("only one IPC mode can be set")]
+    SeveralIpcModes,
+    #[error("cgroup_parent must not contain control characters")]
+    CgroupParent,
+
+    #[error("no command specified: clearing the entrypoint also clears the image's command")]
+    NoCommand,
+    #[error("command and health check arguments must not contain NUL bytes")]
+    NulInArgument,
+    #[error("working directory {0:?} must be an absolute path")]
+    RelativeDir(String),
+    #[error("the name of an annotation must not be empty")]
+    EmptyAnnotationName,
+    #[error(
+    "oom score {0} must be from {min} to {max}",
+    min = limits::OOM_SCORE_ADJ_RANGE.start(),
+    max = limits::OOM_SCORE_ADJ_RANGE.end()
+)]
+    OomScore(i64),
+    #[error("invalid environment variable {0:?}: expected NAME=VALUE")]
+    Env(String),
+    #[error("invalid healthcheck test {0:?}: must begin with NONE, CMD or CMD-SHELL")]
+    HealthTest(String),
+    #[error("{kind} hook {number}: {error}")]
+    Hook { kind: &'static str, number: usize, error: InvalidHook },
+    #[error("unknown stop signal {0:?}")]
+    StopSignal(String),
+    #[error("unknown capability {0:?}")]
+    Capability(String),
+    #[error("unknown ulimit {0:?}")]
+    Ulimit(String),
+    #[error("ulimit {name}: soft limit {soft} is above hard limit {hard}")]
+    SoftLimitAboveHard { name: String, soft: i64, hard: i64 },
+
+    #[error("invalid mount target {0:?}: must be an absolute path other than /")]
+    MountTarget(String),
+    #[error("invalid bind mount source {0:?}: must be an absolute path")]
+    BindSource(String),
+    #[error("invalid tmpfs source {0:?}: must be empty")]
+    TmpfsSource(String),
+    #[error("image mount at {target}: {error}")]
+    ImageSource { target: String, error: ImageRefError },
+    #[error("{kind} {name}: invalid file owner {owner:?}: expected a number")]
+    FileOwner { kind: &'static str, name: String, owner: String },
+    #[error("{kind} {name}: target \"/\" is not a valid file path")]
+    FileAtRoot { kind: &'static str, name: String },
+
+    #[error(transparent)]
+    Cgroup(#[from] CgroupError),
+    #[error(transparent)]
+    DeviceRule(#[from] InvalidDeviceRule),
+    #[error(transparent)]
+    Gpu(#[from] GpuError),
+    #[error(transparent)]
+    Interface(#[from] InterfaceError),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(transparent)]
+    Template(#[from] TemplateError),
 }
 
 /// Checks a task spec and the ports that its service publishes.
 pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
     check_networks(task, ports)?;
     check_interfaces(task)?;
+
     let Some(container) = &task.container else { return Ok(()) };
     check_cgroup(task, container)?;
     if let Some(access) = &container.host_access {
@@ -38,6 +134,7 @@ pub fn check(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnable> {
         check_namespaces(container, access)?;
         check_joined_network(task, container, ports)?;
     }
+
     check_process(container)?;
     check_env(&container.env)?;
     container.mounts.iter().try_for_each(check_mount_target)?;
@@ -54,16 +151,15 @@ fn check_networks(task: &TaskSpec, ports: &[PortConfig]) -> Result<(), Unrunnabl
     let Some(name) = names.clone().find(|name| EXCLUSIVE_NETWORKS.contains(name)) else {
         return Ok(());
     };
+
     if let Some(other) = names.find(|other| *other != name) {
-        return Err(Unrunnable(format!(
-            "network {name} cannot be combined with network {other}: attach to only one of them"
-        )));
+        return Err(Unrunnable::ExclusiveNetwork {
+            name: name.to_owned(),
+            other: other.to_owned(),
+        });
     }
     if ports.iter().any(PortConfig::is_ingress) {
-        return Err(Unrunnable(format!(
-            "a service on network {name} cannot publish ports in ingress mode because its \
-             tasks are not attached to a swarm network; use mode=host or another network"
-        )));
+        return Err(Unrunnable::IngressWithoutNetwork(name.to_owned()));
     }
     Ok(())
 }
@@ -72,15 +168,12 @@ fn check_interfaces(task: &TaskSpec) -> Result<(), Unrunnable> {
     let mut names = BTreeSet::new();
     for network in &task.networks {
         let Some(interface) = &network.interface else { continue };
-        interface.check().map_err(invalid)?;
+        interface.check()?;
         if name::is_predefined_network(&network.target) {
-            let target = &network.target;
-            return Err(Unrunnable(format!(
-                "network {target} does not support interface settings"
-            )));
+            return Err(Unrunnable::InterfaceOnPredefinedNetwork(network.target.clone()));
         }
         if !interface.name.is_empty() && !names.insert(&interface.name) {
-            return Err(Unrunnable(format!("duplicate interface name {}", interface.name)));
+            return Err(Unrunnable::DuplicateInterface(interface.name.clone()));
         }
     }
     Ok(())
@@ -89,36 +182,42 @@ fn check_interfaces(task: &TaskSpec) -> Result<(), Unrunnable> {
 fn check_cgroup(task: &TaskSpec, container: &ContainerSpec) -> Result<(), Unrunnable> {
     let Some(options) = &container.cgroup else { return Ok(()) };
     let limits = task.resources.as_ref().and_then(|resources| resources.limits.clone());
-    options.check(&limits.unwrap_or_default()).map_err(invalid)
+    Ok(options.check(&limits.unwrap_or_default())?)
 }
 
 fn check_devices(access: &HostAccess) -> Result<(), Unrunnable> {
     for rule in &access.device_cgroup_rules {
-        host_access::parse_device_rule(rule).map_err(invalid)?;
+        host_access::parse_device_rule(rule)?;
     }
-    access.gpus.iter().try_for_each(|request| request.check().map_err(invalid))
+    for request in &access.gpus {
+        request.check()?;
+    }
+    Ok(())
 }
 
 /// Rejects settings that select two modes for the same namespace.
 fn check_namespaces(container: &ContainerSpec, access: &HostAccess) -> Result<(), Unrunnable> {
     for service in access.joined_services() {
-        name::validate_service(service).map_err(invalid)?;
+        name::validate_service(service)?;
     }
+
+    let has_name = !container.hostname.is_empty() || !container.domainname.is_empty();
+    if access.uts && has_name {
+        return Err(Unrunnable::NameInHostUts);
+    }
+    if access.pid && !access.pid_service.is_empty() {
+        return Err(Unrunnable::SeveralPidModes);
+    }
+
     let ipc_modes =
         [access.ipc, !access.ipc_service.is_empty(), container.ipc_mode() != IpcMode::Private];
-    let has_name = !container.hostname.is_empty() || !container.domainname.is_empty();
-    let message = if access.uts && has_name {
-        "hostname and domainname cannot be set in the host's UTS namespace"
-    } else if access.pid && !access.pid_service.is_empty() {
-        "the PID namespace can be shared with either the host or a service"
-    } else if ipc_modes.into_iter().filter(|is_set| *is_set).count() > 1 {
-        "only one IPC mode can be set"
-    } else if access.cgroup_parent.contains(char::is_control) {
-        "cgroup_parent must not contain control characters"
-    } else {
-        return Ok(());
-    };
-    Err(Unrunnable(message.into()))
+    if ipc_modes.into_iter().filter(|is_set| *is_set).count() > 1 {
+        return Err(Unrunnable::SeveralIpcModes);
+    }
+    if access.cgroup_parent.contains(char::is_control) {
+        return Err(Unrunnable::CgroupParent);
+    }
+    Ok(())
 }
 
 /// Rejects network settings of a task that joins the network namespace of another service.
@@ -128,6 +227,10 @@ fn check_joined_network(
     ports: &[PortConfig],
 ) -> Result<(), Unrunnable> {
     let service = container.host_access.as_ref().map_or("", |access| &access.network_service);
+    if service.is_empty() {
+        return Ok(());
+    }
+
     let settings = [
         (!task.networks.is_empty(), "networks"),
         (!ports.is_empty(), "published ports"),
@@ -135,39 +238,33 @@ fn check_joined_network(
         (container.dns.as_ref().is_some_and(|dns| *dns != Default::default()), "DNS settings"),
         (!container.hosts.is_empty(), "extra hosts"),
     ];
-    match settings.into_iter().find(|(is_set, _)| *is_set && !service.is_empty()) {
-        Some((_, setting)) => Err(Unrunnable(format!(
-            "a service that uses the network of service {service} cannot have {setting}: move the \
-             setting to {service}"
-        ))),
+    match settings.into_iter().find(|(is_set, _)| *is_set) {
+        Some((_, setting)) => {
+            Err(Unrunnable::JoinedNetworkSetting { service: service.to_owned(), setting })
+        }
         None => Ok(()),
     }
 }
 
 fn check_process(container: &ContainerSpec) -> Result<(), Unrunnable> {
     if container.command == [""] && container.args.is_empty() {
-        let message =
-            "no command specified: clearing the entrypoint also clears the image's command";
-        return Err(Unrunnable(message.into()));
+        return Err(Unrunnable::NoCommand);
     }
+
     let health_args = container.healthcheck.iter().flat_map(|health| &health.test);
     let mut args = container.command.iter().chain(&container.args).chain(health_args);
     if args.any(|arg| arg.contains('\0')) {
-        let message = "command and health check arguments must not contain NUL bytes";
-        return Err(Unrunnable(message.into()));
+        return Err(Unrunnable::NulInArgument);
     }
+
     if !container.dir.is_empty() && !container.dir.starts_with('/') {
-        let message = format!("working directory {:?} must be an absolute path", container.dir);
-        return Err(Unrunnable(message));
+        return Err(Unrunnable::RelativeDir(container.dir.clone()));
     }
     if container.annotations.contains_key("") {
-        return Err(Unrunnable("the name of an annotation must not be empty".into()));
+        return Err(Unrunnable::EmptyAnnotationName);
     }
-    let (allowed, score) = (limits::OOM_SCORE_ADJ_RANGE, container.oom_score_adj);
-    if !allowed.contains(&score) {
-        let (min, max) = (allowed.start(), allowed.end());
-        let message = format!("oom score {score} must be from {min} to {max}");
-        return Err(Unrunnable(message));
+    if !limits::OOM_SCORE_ADJ_RANGE.contains(&container.oom_score_adj) {
+        return Err(Unrunnable::OomScore(container.oom_score_adj));
     }
     Ok(())
 }
@@ -175,7 +272,7 @@ fn check_process(container: &ContainerSpec) -> Result<(), Unrunnable> {
 fn check_hooks(container: &ContainerSpec) -> Result<(), Unrunnable> {
     for (kind, hooks) in container.hooks_by_kind() {
         for (number, hook) in (1..).zip(hooks) {
-            hook.validate().map_err(|error| invalid(format!("{kind} hook {number}: {error}")))?;
+            hook.validate().map_err(|error| Unrunnable::Hook { kind, number, error })?;
         }
     }
     Ok(())
@@ -185,34 +282,37 @@ fn check_hooks(container: &ContainerSpec) -> Result<(), Unrunnable> {
 fn check_kernel_names(container: &ContainerSpec) -> Result<(), Unrunnable> {
     let signal = &container.stop_signal;
     if !signal.is_empty() && !kernel::is_signal(signal) {
-        return Err(Unrunnable(format!("unknown stop signal {signal:?}")));
+        return Err(Unrunnable::StopSignal(signal.clone()));
     }
+
     let mut capabilities = container.cap_add.iter().chain(&container.cap_drop);
     if let Some(unknown) = capabilities.find(|name| !kernel::is_capability(name)) {
-        return Err(Unrunnable(format!("unknown capability {unknown:?}")));
+        return Err(Unrunnable::Capability(unknown.clone()));
     }
+
     for ulimit in &container.ulimits {
         if !kernel::is_ulimit(&ulimit.name) {
-            return Err(Unrunnable(format!("unknown ulimit {:?}", ulimit.name)));
+            return Err(Unrunnable::Ulimit(ulimit.name.clone()));
         }
+        // A negative hard limit means unlimited.
         if ulimit.soft > ulimit.hard && ulimit.hard >= 0 {
-            return Err(Unrunnable(format!(
-                "ulimit {}: soft limit {} is above hard limit {}",
-                ulimit.name, ulimit.soft, ulimit.hard
-            )));
+            return Err(Unrunnable::SoftLimitAboveHard {
+                name: ulimit.name.clone(),
+                soft: ulimit.soft,
+                hard: ulimit.hard,
+            });
         }
     }
     Ok(())
 }
 
 fn check_env(env: &[String]) -> Result<(), Unrunnable> {
-    match env.iter().find(|e| e.is_empty() || e.starts_with('=') || e.contains('\0')) {
-        None => Ok(()),
-        Some(value) => {
-            let message = format!("invalid environment variable {value:?}: expected NAME=VALUE");
-            Err(Unrunnable(message))
+    for entry in env {
+        if entry.is_empty() || entry.starts_with('=') || entry.contains('\0') {
+            return Err(Unrunnable::Env(entry.clone()));
         }
     }
+    Ok(())
 }
 
 /// Returns whether the path is absolute or starts with a placeholder. The expanded path is checked on the node.
@@ -223,9 +323,7 @@ fn may_be_absolute(path: &str) -> bool {
 fn check_mount_target(mount: &Mount) -> Result<(), Unrunnable> {
     let target = mount.target.as_str();
     if !may_be_absolute(target) || target == "/" {
-        return Err(Unrunnable(format!(
-            "invalid mount target {target:?}: must be an absolute path other than /"
-        )));
+        return Err(Unrunnable::MountTarget(target.to_owned()));
     }
     Ok(())
 }
@@ -233,20 +331,15 @@ fn check_mount_target(mount: &Mount) -> Result<(), Unrunnable> {
 fn check_mount_source(mount: &Mount) -> Result<(), Unrunnable> {
     let source = mount.source.as_str();
     match mount.r#type() {
-        Type::Bind if !may_be_absolute(source) => Err(Unrunnable(format!(
-            "invalid bind mount source {source:?}: must be an absolute path"
-        ))),
-        Type::Tmpfs if !source.is_empty() => {
-            let message = format!("invalid tmpfs source {source:?}: must be empty");
-            Err(Unrunnable(message))
-        }
+        Type::Bind if !may_be_absolute(source) => Err(Unrunnable::BindSource(source.to_owned())),
+        Type::Tmpfs if !source.is_empty() => Err(Unrunnable::TmpfsSource(source.to_owned())),
         Type::Image => match ImageRef::parse(source) {
             Ok(_) => Ok(()),
-            Err(error) => Err(invalid(format!("image mount at {}: {error}", mount.target))),
+            Err(error) => Err(Unrunnable::ImageSource { target: mount.target.clone(), error }),
         },
         // An empty name creates an anonymous volume. Templates are expanded on the node.
         Type::Volume if !source.is_empty() && !source.contains("{{") => {
-            name::validate_volume(source).map_err(invalid)
+            Ok(name::validate_volume(source)?)
         }
         _ => Ok(()),
     }
@@ -256,16 +349,16 @@ fn check_mount_source(mount: &Mount) -> Result<(), Unrunnable> {
 /// inside the image.
 fn check_files(container: &ContainerSpec) -> Result<(), Unrunnable> {
     for file in file_target::files(container) {
-        let (kind, name) = (file.kind, file.name);
         let mut owners = file.target.iter().flat_map(|target| [&target.uid, &target.gid]);
-        if let Some(value) = owners.find(|id| !id.is_empty() && id.parse::<u32>().is_err()) {
-            let message = format!("{kind} {name}: invalid file owner {value:?}: expected a number");
-            return Err(Unrunnable(message));
+        if let Some(owner) = owners.find(|id| !id.is_empty() && id.parse::<u32>().is_err()) {
+            return Err(Unrunnable::FileOwner {
+                kind: file.kind,
+                name: file.name.to_owned(),
+                owner: owner.clone(),
+            });
         }
         if file.path() == "/" {
-            return Err(Unrunnable(format!(
-                "{kind} {name}: target \"/\" is not a valid file path"
-            )));
+            return Err(Unrunnable::FileAtRoot { kind: file.kind, name: file.name.to_owned() });
         }
     }
     Ok(())
@@ -274,35 +367,34 @@ fn check_files(container: &ContainerSpec) -> Result<(), Unrunnable> {
 /// Validates the hostname, `/etc/hosts` entries, DNS settings and sysctls.
 fn check_network_settings(container: &ContainerSpec) -> Result<(), Unrunnable> {
     if !container.hostname.is_empty() {
-        let masked = template::mask_placeholders(&container.hostname).map_err(invalid)?;
-        name::validate_container_hostname(&masked).map_err(invalid)?;
+        let masked = template::mask_placeholders(&container.hostname)?;
+        name::validate_container_hostname(&masked)?;
     }
+
     let is_domain_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     let domain = &container.domainname;
     if domain.len() > MAX_DOMAINNAME_LEN || !domain.bytes().all(is_domain_byte) {
-        return Err(Unrunnable(format!(
-            "invalid domainname {domain:?}: expected at most {MAX_DOMAINNAME_LEN} letters, digits \
-             and characters of \"-_.\""
-        )));
+        return Err(Unrunnable::Domainname(domain.clone()));
     }
+
     if let Some(value) = container.hosts.iter().find(|line| !hosts::is_valid_entry(line)) {
-        return Err(Unrunnable(format!("invalid host entry {value:?}: expected \"IP NAME\"")));
+        return Err(Unrunnable::HostEntry(value.clone()));
     }
-    let servers = container.dns.iter().flat_map(|d| &d.nameservers);
-    if let Some(value) = servers.into_iter().find(|s| s.parse::<IpAddr>().is_err()) {
-        return Err(Unrunnable(format!("invalid dns server {value:?}: expected an IP address")));
+    if let Some(dns) = &container.dns {
+        if let Some(server) =
+            dns.nameservers.iter().find(|server| server.parse::<IpAddr>().is_err())
+        {
+            return Err(Unrunnable::DnsServer(server.clone()));
+        }
+        for entry in dns.search.iter().chain(&dns.options) {
+            if entry.is_empty() || entry.contains(char::is_whitespace) {
+                return Err(Unrunnable::DnsEntry(entry.clone()));
+            }
+        }
     }
-    let entries = container.dns.iter().flat_map(|d| d.search.iter().chain(&d.options));
-    if let Some(value) =
-        entries.into_iter().find(|w| w.is_empty() || w.contains(char::is_whitespace))
-    {
-        let message = format!(
-            "invalid dns search domain or option {value:?}: must not be empty or contain whitespace"
-        );
-        return Err(Unrunnable(message));
-    }
-    if let Some(value) = container.sysctls.keys().find(|k| !k.contains('.')) {
-        return Err(Unrunnable(format!("invalid sysctl {value:?}: expected a name such as a.b.c")));
+
+    if let Some(name) = container.sysctls.keys().find(|name| !name.contains('.')) {
+        return Err(Unrunnable::Sysctl(name.clone()));
     }
     Ok(())
 }
@@ -310,12 +402,7 @@ fn check_network_settings(container: &ContainerSpec) -> Result<(), Unrunnable> {
 fn check_health_test(container: &ContainerSpec) -> Result<(), Unrunnable> {
     let Some(health) = &container.healthcheck else { return Ok(()) };
     match health.test.first().map(String::as_str) {
-        None | Some("NONE" | "CMD" | "CMD-SHELL") => {}
-        Some(other) => {
-            return Err(Unrunnable(format!(
-                "invalid healthcheck test {other:?}: must begin with NONE, CMD or CMD-SHELL"
-            )));
-        }
+        None | Some("NONE" | "CMD" | "CMD-SHELL") => Ok(()),
+        Some(other) => Err(Unrunnable::HealthTest(other.to_owned())),
     }
-    Ok(())
 }

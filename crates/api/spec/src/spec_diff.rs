@@ -37,19 +37,21 @@ impl_spec!(ServiceSpec, NetworkSpec, SecretSpec, ConfigSpec);
 
 /// Returns the fields that differ, sorted by path. Fields of type `bytes` are not compared.
 pub fn diff<S: Spec>(before: &S, after: &S) -> Vec<FieldChange> {
-    let [before, after] = [before, after].map(|spec| {
-        let mut fields = Fields::default();
-        fields.add_message("", S::TYPE_NAME, &spec.encode_to_vec());
-        fields
-    });
+    let before = Fields::of(before);
+    let after = Fields::of(after);
     let paths: BTreeSet<&String> = before.values.keys().chain(after.values.keys()).collect();
-    let is_changed = |path: &&String| before.values.get(*path) != after.values.get(*path);
-    let to_change = |path: &String| FieldChange {
-        path: path.clone(),
-        before: before.display(path),
-        after: after.display(path),
-    };
-    paths.into_iter().filter(is_changed).map(to_change).collect()
+
+    let mut changes = Vec::new();
+    for path in paths {
+        if before.values.get(path) != after.values.get(path) {
+            changes.push(FieldChange {
+                path: path.clone(),
+                before: before.display(path),
+                after: after.display(path),
+            });
+        }
+    }
+    changes
 }
 
 /// Message and enum descriptors by fully qualified name.
@@ -100,6 +102,7 @@ fn split(mut data: &[u8]) -> Option<BTreeMap<u32, Vec<Encoded<'_>>>> {
                 0
             }
         };
+
         (value.bytes, data) = data.split_at_checked(length)?;
         fields.entry(tag).or_default().push(value);
     }
@@ -115,6 +118,12 @@ struct Fields {
 }
 
 impl Fields {
+    fn of<S: Spec>(spec: &S) -> Self {
+        let mut fields = Self::default();
+        fields.add_message("", S::TYPE_NAME, &spec.encode_to_vec());
+        fields
+    }
+
     fn display(&self, path: &str) -> Option<String> {
         let mut text = self.values.get(path).or_else(|| self.defaults.get(path))?.clone();
         sanitize::truncate_middle(&mut text, MAX_VALUE_BYTES);
@@ -122,15 +131,16 @@ impl Fields {
     }
 
     fn add_message(&mut self, prefix: &str, type_name: &str, data: &[u8]) {
-        let Some((message, encoded)) = SCHEMA.messages.get(type_name).zip(split(data)) else {
-            return;
-        };
+        let Some(message) = SCHEMA.messages.get(type_name) else { return };
+        let Some(encoded) = split(data) else { return };
+
         for field in message.field.iter().filter(|field| field.r#type() != Type::Bytes) {
             let path = format!("{prefix}{}", field.name());
             let is_repeated = field.label() == Label::Repeated;
             let has_zero_value = !is_repeated
                 && field.oneof_index.is_none()
                 && !matches!(field.r#type(), Type::Message | Type::String);
+
             match encoded.get(&field.number().unsigned_abs()).map(Vec::as_slice) {
                 Some(items) if is_repeated => self.add_list(&path, field, items),
                 Some([.., value]) => self.add_value(path, field, *value),
@@ -154,26 +164,43 @@ impl Fields {
     }
 
     fn add_list(&mut self, path: &str, field: &FieldDescriptorProto, items: &[Encoded<'_>]) {
-        let message = SCHEMA.messages.get(field.type_name());
-        let is_map = |entry: &&DescriptorProto| entry.options.iter().any(|o| o.map_entry());
-        if let Some([key_field, value_field]) = message.filter(is_map).map(|m| m.field.as_slice()) {
-            for entry in items.iter().filter_map(|item| split(item.bytes)) {
-                let part = |tag: u32| entry.get(&tag).and_then(|values| values.last().copied());
-                let key = format_scalar(key_field, part(1).unwrap_or_default());
-                self.add_value(format!("{path}.{key}"), value_field, part(2).unwrap_or_default());
+        match SCHEMA.messages.get(field.type_name()) {
+            Some(entry) if entry.options.iter().any(|options| options.map_entry()) => {
+                self.add_map(path, entry, items)
             }
-        } else if message.is_some() {
-            for (index, item) in items.iter().enumerate() {
-                self.add_value(format!("{path}[{index}]"), field, *item);
+            Some(_) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.add_value(format!("{path}[{index}]"), field, *item);
+                }
             }
-        } else {
-            let texts: Vec<String> = items.iter().map(|item| format_scalar(field, *item)).collect();
-            if ENV_PREFIX.strip_suffix('.') == Some(path) {
-                let variables = texts.iter().map(|text| text.split_once('=').unwrap_or((text, "")));
-                self.values.extend(variables.map(|(k, v)| (format!("{ENV_PREFIX}{k}"), v.into())));
-            } else {
-                self.values.insert(path.to_owned(), format!("{texts:?}"));
-            }
+            None => self.add_scalars(path, field, items),
+        }
+    }
+
+    /// Adds a map, which protobuf encodes as a list of messages with the key in field 1 and the
+    /// value in field 2.
+    fn add_map(&mut self, path: &str, entry_type: &DescriptorProto, items: &[Encoded<'_>]) {
+        let [key_field, value_field] = entry_type.field.as_slice() else { return };
+        for entry in items.iter().filter_map(|item| split(item.bytes)) {
+            let [key, value] = [1, 2].map(|tag| {
+                entry.get(&tag).and_then(|values| values.last().copied()).unwrap_or_default()
+            });
+            let key = format_scalar(key_field, key);
+            self.add_value(format!("{path}.{key}"), value_field, value);
+        }
+    }
+
+    /// Adds a list of scalars as one value. Only environment variables get one value per name.
+    fn add_scalars(&mut self, path: &str, field: &FieldDescriptorProto, items: &[Encoded<'_>]) {
+        let texts: Vec<String> = items.iter().map(|item| format_scalar(field, *item)).collect();
+        if ENV_PREFIX.strip_suffix('.') != Some(path) {
+            self.values.insert(path.to_owned(), format!("{texts:?}"));
+            return;
+        }
+
+        for text in &texts {
+            let (name, value) = text.split_once('=').unwrap_or((text, ""));
+            self.values.insert(format!("{ENV_PREFIX}{name}"), value.to_owned());
         }
     }
 }
@@ -191,8 +218,10 @@ fn format_scalar(field: &FieldDescriptorProto, Encoded { number, bytes }: Encode
         }
         Type::Enum => {
             let mut values = SCHEMA.enums.get(field.type_name()).into_iter().flat_map(|e| &e.value);
-            let value = values.find(|value| i64::from(value.number()) == number.cast_signed());
-            value.map_or_else(|| number.to_string(), |value| value.name().to_lowercase())
+            match values.find(|value| i64::from(value.number()) == number.cast_signed()) {
+                Some(value) => value.name().to_lowercase(),
+                None => number.to_string(),
+            }
         }
         _ => number.to_string(),
     }

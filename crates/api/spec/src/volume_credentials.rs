@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 pub use swarm_api::REDACTED;
 use swarm_api::mount::is_local_driver;
-use swarm_api::{Mount, Service, ServiceSpec, Task, TaskSpec};
+use swarm_api::{Mount, Service, ServiceSpec, Task};
 
 use crate::log_driver::credentials as log_credentials;
 
@@ -31,12 +31,6 @@ pub struct RedactedMountError {
 
 /// Returns whether the value of a volume option is known to contain no credential.
 fn is_public(key: &str, value: &str) -> bool {
-    let is_public_option = |option: &str| {
-        let (name, value) = option.trim().split_once('=').unwrap_or((option.trim(), ""));
-        let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || ".:-%[]".contains(c));
-        name.is_empty() && value.is_empty()
-            || is_plain && PUBLIC_OPTIONS.split(' ').any(|public| public == name)
-    };
     match key {
         "type" => true,
         // A device can embed credentials, as in `//user:password@server/share`.
@@ -44,6 +38,17 @@ fn is_public(key: &str, value: &str) -> bool {
         "o" => value.split(',').all(is_public_option),
         _ => false,
     }
+}
+
+fn is_public_option(option: &str) -> bool {
+    let option = option.trim();
+    let (name, value) = option.split_once('=').unwrap_or((option, ""));
+    if name.is_empty() && value.is_empty() {
+        return true;
+    }
+
+    let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || ".:-%[]".contains(c));
+    is_plain && PUBLIC_OPTIONS.split(' ').any(|public| public == name)
 }
 
 /// Redacts the options of a volume. The meaning of a plugin's options is unknown, so all of them are redacted.
@@ -58,16 +63,16 @@ pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
 /// Redacts the current, previous and historical specs of a service, including their log drivers and routes.
 pub fn redact_service(service: &mut Service) {
     crate::route::redact_routes(service);
+
     let history = service.history.iter_mut().map(|revision| &mut revision.spec);
     let specs = [&mut service.spec, &mut service.previous_spec].into_iter().chain(history);
     for spec in specs.flatten() {
         for mount in mounts_mut(spec) {
             redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
         }
-        spec.task
-            .iter_mut()
-            .flat_map(|task| &mut task.log_driver)
-            .for_each(log_credentials::redact);
+        if let Some(driver) = spec.task.as_mut().and_then(|task| task.log_driver.as_mut()) {
+            log_credentials::redact(driver);
+        }
     }
 }
 
@@ -83,19 +88,20 @@ pub fn redact_task(task: &mut Task) {
     if let Some(annotations) = &mut task.service_annotations {
         crate::route::redact_user_labels(&mut annotations.labels);
     }
-    let has_credentials =
-        |spec: &TaskSpec| spec.log_driver.iter().any(log_credentials::has_credentials);
-    if let Some(spec) = task.spec.as_mut().filter(|spec| has_credentials(spec)) {
+
+    // Mutable access copies the spec that the tasks share, so it is taken only to change something.
+    let Some(spec) = &mut task.spec else { return };
+    if spec.log_driver.iter().any(log_credentials::has_credentials) {
         spec.log_driver.iter_mut().for_each(log_credentials::redact);
     }
-    let mut mounts = task.container().into_iter().flat_map(|container| &container.mounts);
-    // Return early if no mount has options, because mutable access would copy the spec that the tasks share.
-    if mounts.all(|mount| mount.volume_driver_opts.is_empty()) {
-        return;
-    }
-    let container = task.spec.as_mut().and_then(|spec| spec.container.as_mut());
-    for mount in container.into_iter().flat_map(|container| &mut container.mounts) {
-        redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
+
+    let mut mounts = spec.container.iter().flat_map(|container| &container.mounts);
+    if mounts.any(|mount| !mount.volume_driver_opts.is_empty())
+        && let Some(container) = &mut spec.container
+    {
+        for mount in &mut container.mounts {
+            redact_options(&mount.volume_driver, &mut mount.volume_driver_opts);
+        }
     }
 }
 
@@ -111,19 +117,24 @@ pub fn restore_redacted(
         if !mount.volume_driver_opts.values().any(|value| value.contains(REDACTED)) {
             continue;
         }
-        let is_original = |original: &&Mount| {
-            let mut redacted = original.volume_driver_opts.clone();
-            redact_options(&original.volume_driver, &mut redacted);
-            original.source == mount.source
-                && original.volume_driver == mount.volume_driver
-                && redacted == mount.volume_driver_opts
-        };
-        let original = stored.iter().find(|other| other.target == mount.target).filter(is_original);
-        let original =
-            original.ok_or_else(|| RedactedMountError { target: mount.target.clone() })?;
+
+        let original = stored
+            .iter()
+            .find(|other| other.target == mount.target)
+            .filter(|original| is_redacted_form(mount, original))
+            .ok_or_else(|| RedactedMountError { target: mount.target.clone() })?;
         mount.volume_driver_opts.clone_from(&original.volume_driver_opts);
     }
     Ok(())
+}
+
+fn is_redacted_form(mount: &Mount, original: &Mount) -> bool {
+    let mut redacted = original.volume_driver_opts.clone();
+    redact_options(&original.volume_driver, &mut redacted);
+
+    original.source == mount.source
+        && original.volume_driver == mount.volume_driver
+        && redacted == mount.volume_driver_opts
 }
 
 fn mounts_mut(spec: &mut ServiceSpec) -> impl Iterator<Item = &mut Mount> {

@@ -30,22 +30,28 @@ impl FromStr for VersionRange {
 
 /// Separates comparators with commas, and adds `=` where Cargo's syntax would imply `^`.
 fn to_cargo_syntax(range: &str) -> String {
-    let is_operator = |c: char| "<>=~^".contains(c);
-    let (mut comparators, mut operator) = (Vec::new(), String::new());
+    let mut comparators = Vec::new();
+    // The operator and its version may be separate words, as in `>= 1.2`.
+    let mut operator = String::new();
     for word in range.split([' ', ',']).filter(|word| !word.is_empty()) {
-        let (prefix, version) = word.split_at(word.find(|c| !is_operator(c)).unwrap_or(word.len()));
+        let operator_end = word.find(|c| !"<>=~^".contains(c)).unwrap_or(word.len());
+        let (prefix, version) = word.split_at(operator_end);
         operator.push_str(prefix);
         let version = version.strip_prefix('v').unwrap_or(version);
         if version.is_empty() {
             continue;
         }
+
         if operator.is_empty() && version.starts_with(|c: char| c.is_ascii_digit()) {
             operator.push('=');
         }
         comparators.push(std::mem::take(&mut operator) + version);
     }
+
     // A trailing operator is kept so that parsing fails.
-    comparators.extend(Some(operator).filter(|operator| !operator.is_empty()));
+    if !operator.is_empty() {
+        comparators.push(operator);
+    }
     comparators.join(", ")
 }
 
@@ -54,9 +60,11 @@ impl VersionRange {
     pub fn select<'a>(&self, current: &TagVersion<'_>, tags: &'a [String]) -> Option<&'a str> {
         let candidates = tags.iter().filter_map(|tag| Some((TagVersion::parse(tag)?, tag)));
         let eligible = candidates.filter(|(candidate, _)| {
-            candidate.can_replace(current) && self.0.iter().any(|r| r.matches(&candidate.version))
+            candidate.can_replace(current)
+                && self.0.iter().any(|range| range.matches(&candidate.version))
         });
-        let newest = eligible.max_by(|a, b| a.0.version.cmp(&b.0.version));
+
+        let newest = eligible.max_by(|(a, _), (b, _)| a.version.cmp(&b.version));
         newest.map(|(_, tag)| tag.as_str())
     }
 }
@@ -77,19 +85,25 @@ impl<'a> TagVersion<'a> {
         let (numbers, suffix) = text.split_at(text.find('-').unwrap_or(text.len()));
         let numbers: Vec<u64> =
             numbers.split('.').map(|n| n.parse().ok()).collect::<Option<_>>()?;
-        let number = |index: usize| numbers.get(index).copied().unwrap_or(0);
-        let version = Version::new(number(0), number(1), number(2));
-        let (has_prefix, components) = (text.len() < tag.len(), numbers.len());
-        (components <= 3).then_some(Self { has_prefix, components, version, suffix })
+        let version = match numbers[..] {
+            [major] => Version::new(major, 0, 0),
+            [major, minor] => Version::new(major, minor, 0),
+            [major, minor, patch] => Version::new(major, minor, patch),
+            _ => return None,
+        };
+        Some(Self { has_prefix: tag.starts_with('v'), components: numbers.len(), version, suffix })
     }
 
     /// Returns whether the tag has the same form and variant as `current` and is not older. A prerelease is only
     /// replaced by a release.
     fn can_replace(&self, current: &Self) -> bool {
         let word = current.suffix.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+
         let variant = if PRERELEASES.contains(&word) { "" } else { current.suffix };
-        let form = (current.has_prefix, current.components, variant);
-        (self.has_prefix, self.components, self.suffix) == form && self.version >= current.version
+        self.has_prefix == current.has_prefix
+            && self.components == current.components
+            && self.suffix == variant
+            && self.version >= current.version
     }
 }
 

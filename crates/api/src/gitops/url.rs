@@ -13,7 +13,25 @@ const MAX_REF_LEN: usize = 255;
     "invalid repository URL: {0}; expected https://HOST/PATH, http://HOST/PATH, \
      ssh://USER@HOST/PATH or USER@HOST:PATH"
 )]
-pub struct InvalidUrl(&'static str);
+pub struct InvalidUrl(Defect);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+enum Defect {
+    #[error("it is too long")]
+    TooLong,
+    #[error("it contains a space, a quote, a query, a fragment or a non-ASCII character")]
+    Character,
+    #[error("its protocol is not supported")]
+    Scheme,
+    #[error("it has no host")]
+    NoHost,
+    #[error("it contains a password, which belongs in the secret of --credentials")]
+    Password,
+    #[error("its user, host or port is invalid")]
+    Authority,
+    #[error("its path is invalid")]
+    Path,
+}
 
 /// An allowed transport.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,37 +64,46 @@ impl GitUrl {
 
 /// Applies the rules of `git check-ref-format`, and rejects the prefixes of options and forced refspecs.
 pub fn is_valid_ref(name: &str) -> bool {
-    let is_forbidden = |c: char| c.is_control() || " ~^:?*[\\".contains(c);
-    let is_component =
-        |part: &str| !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock");
-    name.is_empty()
-        || (name.len() <= MAX_REF_LEN
-            && !name.starts_with(['-', '+'])
-            && !name.ends_with('.')
-            && !name.contains(is_forbidden)
-            && !name.contains("..")
-            && !name.contains("@{")
-            && name.split('/').all(is_component))
+    if name.is_empty() {
+        return true;
+    }
+
+    name.len() <= MAX_REF_LEN
+        && !name.starts_with(['-', '+'])
+        && !name.ends_with('.')
+        && !name.contains(|c: char| c.is_control() || " ~^:?*[\\".contains(c))
+        && !name.contains("..")
+        && !name.contains("@{")
+        && name.split('/').all(is_ref_component)
 }
 
-fn parse(text: &str) -> Result<GitUrl, &'static str> {
+fn is_ref_component(part: &str) -> bool {
+    !part.is_empty() && !part.starts_with('.') && !part.ends_with(".lock")
+}
+
+fn parse(text: &str) -> Result<GitUrl, Defect> {
     if text.len() > MAX_URL_LEN {
-        return Err("it is too long");
+        return Err(Defect::TooLong);
     }
     if !text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#\\'\"".contains(&byte)) {
-        return Err("it contains a space, a quote, a query, a fragment or a non-ASCII character");
+        return Err(Defect::Character);
     }
+
     let (scheme, authority, path) = split(text)?;
-    let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(u, h)| (Some(u), h));
+    let (user, host) = match authority.rsplit_once('@') {
+        Some((user, host)) => (Some(user), host),
+        None => (None, authority),
+    };
     if user.is_some_and(|user| user.contains(':')) {
-        return Err("it contains a password, which belongs in the secret of --credentials");
+        return Err(Defect::Password);
     }
     if user.is_some_and(|user| !is_name(user)) || !is_host_and_port(host) {
-        return Err("its user, host or port is invalid");
+        return Err(Defect::Authority);
     }
     if path.starts_with(['-', ':']) || (path.is_empty() && scheme == Scheme::Ssh) {
-        return Err("its path is invalid");
+        return Err(Defect::Path);
     }
+
     let address = match scheme {
         Scheme::Https => format!("https://{host}/{path}"),
         Scheme::Http => format!("http://{host}/{path}"),
@@ -86,17 +113,19 @@ fn parse(text: &str) -> Result<GitUrl, &'static str> {
 }
 
 /// Returns the scheme, the authority and the path.
-fn split(text: &str) -> Result<(Scheme, &str, &str), &'static str> {
+fn split(text: &str) -> Result<(Scheme, &str, &str), Defect> {
     let Some((scheme, rest)) = text.split_once("://") else {
+        // In `USER@HOST:PATH`, the colons of a bracketed IPv6 address do not start the path.
         let after_host = text.find(']').unwrap_or(0);
-        let colon = after_host + text[after_host..].find(':').ok_or("it has no host")?;
+        let colon = after_host + text[after_host..].find(':').ok_or(Defect::NoHost)?;
         return Ok((Scheme::Ssh, &text[..colon], &text[colon + 1..]));
     };
+
     let scheme = match scheme {
         "https" => Scheme::Https,
         "http" => Scheme::Http,
         "ssh" => Scheme::Ssh,
-        _ => return Err("its protocol is not supported"),
+        _ => return Err(Defect::Scheme),
     };
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     Ok((scheme, authority, path))
@@ -107,9 +136,12 @@ fn is_host_and_port(text: &str) -> bool {
         Some((host, port)) if !text.ends_with(']') => (host, Some(port)),
         _ => (text, None),
     };
-    let ipv6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    ipv6.map_or(is_name(host), |address| address.parse::<Ipv6Addr>().is_ok())
-        && port.is_none_or(|port| !port.starts_with('+') && port.parse::<u16>().is_ok())
+
+    let is_valid_host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => is_name(host),
+    };
+    is_valid_host && port.is_none_or(|port| !port.starts_with('+') && port.parse::<u16>().is_ok())
 }
 
 fn is_name(text: &str) -> bool {

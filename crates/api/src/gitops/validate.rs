@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost::Message;
 
-use super::url::{GitUrl, Scheme, is_valid_ref};
+use super::url::{GitUrl, InvalidUrl, Scheme, is_valid_ref};
 use crate::{FollowSpec, GrantKind, duration, image_access, name};
 
 /// Shortest time between polls.
@@ -20,91 +20,148 @@ const MAX_ITEMS: usize = 32;
 
 /// Error for an invalid follow spec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidFollow(String);
+pub enum InvalidFollow {
+    #[error("the options, variables and certificates exceed {MAX_SPEC_BYTES} bytes")]
+    TooLarge,
+    #[error(transparent)]
+    Url(#[from] InvalidUrl),
+    #[error(
+        "the repository URL must not contain a token: store it in a secret and specify \
+         --credentials"
+    )]
+    TokenInUrl,
+    #[error("invalid ref {0:?}: expected a branch, a tag or a commit ID")]
+    Ref(String),
+    #[error(
+        "invalid interval: must be between {} and {}",
+        duration::format(MIN_INTERVAL),
+        duration::format(MAX_INTERVAL)
+    )]
+    Interval,
+    #[error("secret: {0}")]
+    SecretName(name::NameError),
 
-fn require(is_valid: bool, message: impl FnOnce() -> String) -> Result<(), InvalidFollow> {
-    if is_valid { Ok(()) } else { Err(InvalidFollow(message())) }
+    #[error("an SSH URL requires the server's host key: specify --known-hosts")]
+    MissingKnownHosts,
+    #[error("--known-hosts applies only to SSH URLs")]
+    KnownHostsWithoutSsh,
+    #[error("an SSH URL requires a secret with a private key: specify --credentials")]
+    MissingSshKey,
+    #[error("--known-hosts and --ca must not contain a private key: viewers can read them")]
+    ExposedPrivateKey,
+    #[error("--ca applies only to HTTPS URLs")]
+    CaWithoutHttps,
+    #[error("invalid --ca: expected certificates in PEM format")]
+    CaFormat,
+
+    #[error("too many paths, profiles, grants or image patterns: the limit is {MAX_ITEMS}")]
+    TooManyItems,
+    #[error(
+        "invalid path {0:?}: expected a path relative to the root of the repository, without .."
+    )]
+    Path(String),
+    #[error("invalid profile {0:?}: expected a name")]
+    Profile(String),
+    #[error("invalid variable {0:?}: expected NAME=VALUE")]
+    Variable(String),
+    #[error(
+        "invalid image pattern {0:?}: expected a repository without a tag, or a prefix followed \
+         by *"
+    )]
+    ImagePattern(String),
+    #[error("unknown grant: upgrade the managers")]
+    UnknownGrant,
 }
 
 impl FollowSpec {
-    /// Checks everything that does not depend on the cluster's state, and returns the protocol of the URL.
+    /// Checks everything that does not depend on the cluster's state, and returns the URL's
+    /// protocol.
     pub fn validate(&self) -> Result<Scheme, InvalidFollow> {
-        require(self.encoded_len() <= MAX_SPEC_BYTES, || {
-            format!("the options, variables and certificates exceed {MAX_SPEC_BYTES} bytes")
-        })?;
-        let url = GitUrl::parse(&self.url).map_err(|error| InvalidFollow(error.to_string()))?;
-        // Hosting services also accept a token as the user name.
-        require(url.is_ssh() || url.user.is_none() || !self.credentials_secret.is_empty(), || {
-            "the repository URL must not contain a token: store it in a secret and specify \
-             --credentials"
-                .into()
-        })?;
-        let transport = url.scheme;
-        self.validate_trust(transport)?;
-        require(is_valid_ref(&self.git_ref), || {
-            format!("invalid ref {:?}: expected a branch, a tag or a commit ID", self.git_ref)
-        })?;
-        require((MIN_INTERVAL..=MAX_INTERVAL).contains(&self.poll_interval()), || {
-            let [min, max] = [MIN_INTERVAL, MAX_INTERVAL].map(duration::format);
-            format!("invalid interval: must be between {min} and {max}")
-        })?;
-        for secret in self.secret_names() {
-            name::validate_secret_or_config(secret)
-                .map_err(|error| InvalidFollow(format!("secret: {error}")))?;
+        if self.encoded_len() > MAX_SPEC_BYTES {
+            return Err(InvalidFollow::TooLarge);
         }
-        self.validate_lists().map(|()| transport)
+
+        let url = GitUrl::parse(&self.url)?;
+        // Hosting services also accept a token as the user name.
+        if !url.is_ssh() && url.user.is_some() && self.credentials_secret.is_empty() {
+            return Err(InvalidFollow::TokenInUrl);
+        }
+        self.validate_trust(url.scheme)?;
+
+        if !is_valid_ref(&self.git_ref) {
+            return Err(InvalidFollow::Ref(self.git_ref.clone()));
+        }
+        if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&self.poll_interval()) {
+            return Err(InvalidFollow::Interval);
+        }
+        for secret in self.secret_names() {
+            name::validate_secret_or_config(secret).map_err(InvalidFollow::SecretName)?;
+        }
+        self.validate_lists()?;
+        Ok(url.scheme)
     }
 
     fn validate_trust(&self, transport: Scheme) -> Result<(), InvalidFollow> {
-        let is_ssh = transport == Scheme::Ssh;
-        require(is_ssh != self.known_hosts.trim().is_empty(), || match is_ssh {
-            true => "an SSH URL requires the server's host key: specify --known-hosts".into(),
-            false => "--known-hosts applies only to SSH URLs".into(),
-        })?;
-        require(!is_ssh || !self.credentials_secret.is_empty(), || {
-            "an SSH URL requires a secret with a private key: specify --credentials".into()
-        })?;
-        let has_private_key =
-            [&self.known_hosts, &self.ca_pem].iter().any(|text| text.contains("PRIVATE KEY-----"));
-        require(!has_private_key, || {
-            "--known-hosts and --ca must not contain a private key: viewers can read them".into()
-        })?;
+        let has_known_hosts = !self.known_hosts.trim().is_empty();
+        if transport == Scheme::Ssh {
+            if !has_known_hosts {
+                return Err(InvalidFollow::MissingKnownHosts);
+            }
+            if self.credentials_secret.is_empty() {
+                return Err(InvalidFollow::MissingSshKey);
+            }
+        } else if has_known_hosts {
+            return Err(InvalidFollow::KnownHostsWithoutSsh);
+        }
+
+        if [&self.known_hosts, &self.ca_pem].iter().any(|text| text.contains("PRIVATE KEY-----")) {
+            return Err(InvalidFollow::ExposedPrivateKey);
+        }
+
         if self.ca_pem.is_empty() {
             return Ok(());
         }
-        require(transport == Scheme::Https, || "--ca applies only to HTTPS URLs".into())?;
-        require(self.ca_pem.contains("-----BEGIN CERTIFICATE-----"), || {
-            "invalid --ca: expected certificates in PEM format".into()
-        })
+        if transport != Scheme::Https {
+            return Err(InvalidFollow::CaWithoutHttps);
+        }
+        if !self.ca_pem.contains("-----BEGIN CERTIFICATE-----") {
+            return Err(InvalidFollow::CaFormat);
+        }
+        Ok(())
     }
 
     fn validate_lists(&self) -> Result<(), InvalidFollow> {
         let counts = [self.paths.len(), self.profiles.len(), self.grants.len(), self.images.len()];
-        require(counts.iter().all(|count| *count <= MAX_ITEMS), || {
-            format!("too many paths, profiles, grants or image patterns: the limit is {MAX_ITEMS}")
-        })?;
-        let check = |noun: &str, item: &str, is_valid: bool, expected: &str| {
-            require(is_valid, || format!("invalid {noun} {item:?}: expected {expected}"))
-        };
+        if counts.iter().any(|count| *count > MAX_ITEMS) {
+            return Err(InvalidFollow::TooManyItems);
+        }
+
         for path in &self.paths {
             let is_inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
-            let expected = "a path relative to the root of the repository, without ..";
-            check("path", path, is_plain(path) && is_inside, expected)?;
+            if !is_plain(path) || !is_inside {
+                return Err(InvalidFollow::Path(path.clone()));
+            }
         }
-        for profile in &self.profiles {
-            check("profile", profile, is_plain(profile), "a name")?;
+        if let Some(profile) = self.profiles.iter().find(|profile| !is_plain(profile)) {
+            return Err(InvalidFollow::Profile(profile.clone()));
         }
         for (name, value) in &self.env {
-            let is_valid = is_plain(name) && !name.contains(['=', ' ']) && !value.contains('\0');
-            check("variable", name, is_valid, "NAME=VALUE")?;
+            if !is_plain(name) || name.contains(['=', ' ']) || value.contains('\0') {
+                return Err(InvalidFollow::Variable(name.clone()));
+            }
         }
+
         for pattern in &self.images {
-            let expected = "a repository without a tag, or a prefix followed by *";
-            check("image pattern", pattern, image_access::is_valid_pattern(pattern), expected)?;
+            if !image_access::is_valid_pattern(pattern) {
+                return Err(InvalidFollow::ImagePattern(pattern.clone()));
+            }
         }
-        let is_known = |kind: &i32| GrantKind::ALL.iter().any(|known| i32::from(*known) == *kind);
-        require(self.grants.iter().all(is_known), || "unknown grant: upgrade the managers".into())
+        for grant in &self.grants {
+            if !GrantKind::ALL.map(i32::from).contains(grant) {
+                return Err(InvalidFollow::UnknownGrant);
+            }
+        }
+        Ok(())
     }
 }
 

@@ -80,7 +80,8 @@ pub fn random() -> String {
 
 /// Returns the name selected by `random`. From the second attempt on, the attempt number is appended to avoid a conflict.
 pub fn generate(random: u64, attempt: u32) -> String {
-    let (adjectives, scientists) = (ADJECTIVES.len() as u64, SCIENTISTS.len() as u64);
+    let adjectives = ADJECTIVES.len() as u64;
+    let scientists = SCIENTISTS.len() as u64;
     let adjective = ADJECTIVES[(random % adjectives) as usize];
     let scientist = SCIENTISTS[(random / adjectives % scientists) as usize];
     match attempt {

@@ -2,8 +2,8 @@
 
 use crate::generated::service_spec::Mode;
 use crate::generated::{
-    ContainerSpec, JobRun, Mount, NetworkAttachmentConfig, PortConfig, ReplicatedMode,
-    RestartPolicy, Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
+    ContainerSpec, JobRun, NetworkAttachmentConfig, PortConfig, ReplicatedMode, RestartPolicy,
+    Schedule, Service, ServiceSpec, Task, TaskSpec, UpdateConfig, UpdateState,
 };
 use crate::mount::Type;
 use crate::object::{Stored, annotation_name};
@@ -75,12 +75,15 @@ impl ServiceSpec {
     /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with a static address,
     /// host ports or writable mounts.
     pub fn tasks_may_overlap(&self) -> bool {
-        let is_writable =
-            |m: &Mount| matches!(m.r#type(), Type::Volume | Type::Bind) && !m.read_only;
-        !(self.is_job()
-            || self.task.iter().any(|task| task.singleton || task.has_static_address())
-            || self.ports().iter().any(|port| !port.is_ingress() && port.published != 0)
-            || self.container().is_some_and(|container| container.mounts.iter().any(is_writable)))
+        let is_single_task =
+            self.task.as_ref().is_some_and(|task| task.singleton || task.has_static_address());
+        let has_host_port =
+            self.ports().iter().any(|port| !port.is_ingress() && port.published != 0);
+        let mut mounts = self.container().into_iter().flat_map(|container| &container.mounts);
+        let has_writable_mount = mounts
+            .any(|mount| matches!(mount.r#type(), Type::Volume | Type::Bind) && !mount.read_only);
+
+        !self.is_job() && !is_single_task && !has_host_port && !has_writable_mount
     }
 }
 
@@ -145,11 +148,12 @@ impl Service {
     /// for it. Allocations that the spec no longer requests are excluded.
     pub fn reserved_ports(&self) -> impl Iterator<Item = &PortConfig> {
         let allocated = self.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-        let is_requested = move |port: &&PortConfig| {
-            let mut dynamic = self.ports().iter().filter(|requested| requested.published == 0);
-            dynamic.any(|requested| port::is_allocated_for(port, requested))
-        };
-        self.ports().iter().chain(allocated.filter(is_requested))
+        let dynamic = allocated.filter(|port| {
+            self.ports().iter().any(|requested| {
+                requested.published == 0 && port::is_allocated_for(port, requested)
+            })
+        });
+        self.ports().iter().chain(dynamic)
     }
 
     /// Returns whether the service publishes a port in ingress mode.

@@ -63,10 +63,12 @@ impl Task {
         if !self.eviction_reason.is_empty() && !self.should_run() {
             return self.eviction_reason.clone();
         }
+
         let reason = self.status_reason();
         if !reason.is_empty() || self.state() >= TaskState::Running {
             return reason.to_owned();
         }
+
         if self.desired_state() == TaskState::Ready {
             return match self.consecutive_failures {
                 1 if self.is_delayed() => "failed once".to_owned(),
@@ -74,6 +76,7 @@ impl Task {
                 _ => "waiting for the previous task to stop".to_owned(),
             };
         }
+
         let message = self.status.as_ref().map_or("", |status| status.message.as_str());
         let is_starting = matches!(self.state(), TaskState::Preparing | TaskState::Starting);
         let repeats_state = message.eq_ignore_ascii_case(self.state().as_str_name());

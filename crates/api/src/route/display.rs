@@ -20,20 +20,28 @@ impl HttpRoute {
 
     /// Returns the options that determine the precedence among the routes with the same name, each with a leading comma.
     pub fn match_options(&self) -> String {
-        let path_match = (self.path_match() != PathMatch::Prefix)
-            .then(|| format!(",path-match={}", name_of(&PATH_MATCHES, &self.path_match())));
-        let headers = self.headers.iter().map(|(name, value)| format!(",header={name}:{value}"));
-        let priority = (self.priority != 0).then(|| format!(",priority={}", self.priority));
-        path_match.into_iter().chain(headers).chain(priority).collect()
+        let mut options = String::new();
+        if self.path_match() != PathMatch::Prefix {
+            options += &format!(",path-match={}", name_of(&PATH_MATCHES, &self.path_match()));
+        }
+        for (name, value) in &self.headers {
+            options += &format!(",header={name}:{value}");
+        }
+        if self.priority != 0 {
+            options += &format!(",priority={}", self.priority);
+        }
+        options
     }
 
     /// Returns the URL at which clients reach the route.
     pub fn url(&self, settings: &HttpSettings) -> String {
         let [http_port, https_port] = settings.ports();
-        let (scheme, port, default_port) = match self.uses_https_port() {
-            true => ("https", https_port, DEFAULT_HTTPS_PORT),
-            false => ("http", http_port, DEFAULT_HTTP_PORT),
+        let (scheme, port, default_port) = if self.uses_https_port() {
+            ("https", https_port, DEFAULT_HTTPS_PORT)
+        } else {
+            ("http", http_port, DEFAULT_HTTP_PORT)
         };
+
         let host = Self { host: self.host.clone(), ..Self::default() }.name();
         let port = if port == default_port { String::new() } else { format!(":{port}") };
         format!("{scheme}://{host}{port}{}", self.path)

@@ -25,8 +25,10 @@ pub fn normalize_prefix(text: &str) -> Result<String, PrefixError> {
     if text == ANY_IMAGE {
         return Ok(text.to_owned());
     }
+
     let name = text.strip_suffix("/*").or_else(|| text.strip_suffix('/')).unwrap_or(text);
-    // Two more components prevent the default namespace, and make a tag or digest invalid.
+    // The prefix is parsed as the start of an image name. Two more components prevent the parser
+    // from adding the default namespace, and make a tag or digest in the prefix invalid.
     let sample = ImageRef::parse(&format!("{name}/x/x")).map_err(|_| PrefixError(text.into()))?;
     let is_official = !sample.has_registry_host() && !text.contains(['/', '.']);
     let namespace = if is_official { "library/" } else { "" };
@@ -59,7 +61,9 @@ pub(super) fn match_length(
     if prefix == ANY_IMAGE {
         return Some(0);
     }
-    let (mut expected, mut actual) = (prefix.split('/'), name?.split('/'));
+
+    let mut expected = prefix.split('/');
+    let mut actual = name?.split('/');
     let is_match = resolve_alias(expected.next()?, registry_hosts) == actual.next()?
         && expected.all(|component| actual.next() == Some(component));
     is_match.then(|| prefix.split('/').count())
@@ -75,16 +79,22 @@ pub(super) fn resolve_prefix<'a>(prefix: &'a str, registry_hosts: &[String]) -> 
 fn resolve_alias(host: &str, registry_hosts: &[String]) -> String {
     let host = normalize_host(host);
     let is_cluster_registry = registry_hosts.iter().any(|alias| normalize_host(alias) == host);
-    registry_hosts.first().filter(|_| is_cluster_registry).map_or(host, |h| normalize_host(h))
+    match registry_hosts.first() {
+        Some(canonical) if is_cluster_registry => normalize_host(canonical),
+        _ => host,
+    }
 }
 
 /// Normalizes the case, the port, loopback addresses and the names of Docker Hub.
 fn normalize_host(host: &str) -> String {
     let host = host.to_ascii_lowercase();
-    let (name, port) = match host.rsplit_once(':').filter(|_| is_valid_host(&host)) {
-        Some((name, port)) if !port.contains(']') => (name, port.parse::<u16>().ok()),
+    let (name, port) = match host.rsplit_once(':') {
+        Some((name, port)) if is_valid_host(&host) && !port.contains(']') => {
+            (name, port.parse::<u16>().ok())
+        }
         _ => (host.as_str(), None),
     };
+
     let name = match name.trim_matches(['[', ']']).parse::<IpAddr>().map(|ip| ip.to_canonical()) {
         Ok(address) if address.is_loopback() || address.is_unspecified() => "localhost".to_owned(),
         Ok(IpAddr::V4(address)) => address.to_string(),
@@ -92,6 +102,7 @@ fn normalize_host(host: &str) -> String {
         Err(_) if DOCKER_HUB_ALIASES.contains(&name) => DOCKER_HUB.to_owned(),
         Err(_) => name.to_owned(),
     };
+
     match port {
         Some(port) if port != HTTPS_PORT => format!("{name}:{port}"),
         _ => name,

@@ -79,6 +79,7 @@ impl Violation {
                 limit.as_str()
             ),
         };
+
         if self.problems.is_empty() || matches!(self.reason, ViolationReason::Vulnerable { .. }) {
             return summary;
         }
@@ -120,8 +121,10 @@ impl Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (image, prefix) = (escape_single_line(&self.image), &self.prefix);
-        let (problem, remedy) = (self.problem(), self.remedy());
+        let image = escape_single_line(&self.image);
+        let prefix = &self.prefix;
+        let problem = self.problem();
+        let remedy = self.remedy();
         write!(f, "image {image} violates the trust policy rule for {prefix}: {problem}; {remedy}")
     }
 }

@@ -40,6 +40,10 @@ pub(super) struct Action<'a> {
 }
 
 impl Action<'_> {
+    fn line(&self, source: &str) -> usize {
+        1 + source[..self.offset].matches('\n').count()
+    }
+
     pub fn keyword(&self) -> &str {
         self.text.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or_default()
     }
@@ -48,14 +52,12 @@ impl Action<'_> {
 /// Reports the first block error that Go would reject.
 pub fn check(source: &str) -> Result<(), BlockError> {
     // String literals are not skipped, so that the limit holds even if `gotmpl` delimits them differently.
-    let is_chained = |text: &&str| {
-        let rest = text.trim_start_matches('-').trim_start().strip_prefix("else");
-        rest.is_some_and(|rest| !rest.trim_start().starts_with(['}', '-']))
-    };
-    if source.split("{{").skip(1).filter(is_chained).count() > MAX_CHAINED_BRANCHES {
+    let chained_branches =
+        source.split("{{").skip(1).filter(|text| is_chained_branch(text)).count();
+    if chained_branches > MAX_CHAINED_BRANCHES {
         return Err(BlockError::TooManyBranches);
     }
-    let line = |action: &Action<'_>| 1 + source[..action.offset].matches('\n').count();
+
     let mut open_blocks = Vec::new();
     for action in actions(source) {
         let innermost = open_blocks.last().map(Action::keyword);
@@ -65,16 +67,27 @@ pub fn check(source: &str) -> Result<(), BlockError> {
             ("else", Some("if" | "range" | "with")) => {}
             (keyword @ ("end" | "else"), _) => {
                 return Err(BlockError::Unexpected {
-                    line: line(&action),
+                    line: action.line(source),
                     keyword: keyword.into(),
                 });
             }
             _ => {}
         }
     }
-    open_blocks.pop().map_or(Ok(()), |action| {
-        Err(BlockError::MissingEnd { line: line(&action), keyword: action.keyword().into() })
-    })
+
+    match open_blocks.pop() {
+        Some(action) => Err(BlockError::MissingEnd {
+            line: action.line(source),
+            keyword: action.keyword().into(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the text after `{{` starts with an `else` that is followed by another keyword.
+fn is_chained_branch(text: &str) -> bool {
+    let rest = text.trim_start_matches('-').trim_start().strip_prefix("else");
+    rest.is_some_and(|rest| !rest.trim_start().starts_with(['}', '-']))
 }
 
 /// Returns the actions of a template in order.
@@ -85,12 +98,17 @@ pub(super) fn actions(source: &str) -> impl Iterator<Item = Action<'_>> {
         let rest = &source[offset + 2..];
         let (length, code_len) = measure(rest);
         position = offset + 2 + length;
-        let text = &rest[..length];
-        let is_space = char::is_whitespace;
-        let text = text.strip_prefix('-').filter(|t| t.starts_with(is_space)).unwrap_or(text);
-        let text = text.strip_suffix('-').filter(|t| t.ends_with(is_space)).unwrap_or(text);
-        Some(Action { offset, text: text.trim(), code_len, is_closed: length < rest.len() })
+
+        let text = strip_trim_markers(&rest[..length]).trim();
+        Some(Action { offset, text, code_len, is_closed: length < rest.len() })
     })
+}
+
+/// Removes the hyphens of `{{- ` and ` -}}`. Without the space, a hyphen is a minus sign.
+fn strip_trim_markers(text: &str) -> &str {
+    let text =
+        text.strip_prefix('-').filter(|rest| rest.starts_with(char::is_whitespace)).unwrap_or(text);
+    text.strip_suffix('-').filter(|rest| rest.ends_with(char::is_whitespace)).unwrap_or(text)
 }
 
 /// Returns the length in bytes of an action up to its closing braces, and the part of it outside strings and comments.
@@ -98,9 +116,15 @@ pub(super) fn actions(source: &str) -> impl Iterator<Item = Action<'_>> {
 /// Must delimit comments and literals exactly like the `gotmpl` lexer. Otherwise a quote could hide actions from the limits.
 fn measure(action: &str) -> (usize, usize) {
     let comment = action.strip_prefix('-').unwrap_or(action).trim_start().strip_prefix("/*");
-    let code = comment.map_or(action, |text| text.split_once("*/").map_or("", |(_, rest)| rest));
+    let code = match comment {
+        Some(comment) => comment.split_once("*/").map_or("", |(_, rest)| rest),
+        None => action,
+    };
     let start = action.len() - code.len();
-    let (mut quote, mut is_escaped, mut code_len) = (None, false, 0);
+
+    let mut quote = None;
+    let mut is_escaped = false;
+    let mut code_len = 0;
     for (offset, ch) in code.char_indices() {
         code_len += usize::from(quote.is_none());
         match quote {
@@ -109,7 +133,10 @@ fn measure(action: &str) -> (usize, usize) {
             Some(delimiter) if ch == delimiter => quote = None,
             Some(_) => {}
             // Unlike Go, `gotmpl` accepts an unescaped quote as a character literal.
-            None if code[offset..].starts_with("''") => (quote, is_escaped) = (Some(ch), true),
+            None if code[offset..].starts_with("''") => {
+                quote = Some(ch);
+                is_escaped = true;
+            }
             None if matches!(ch, '"' | '\'' | '`') => quote = Some(ch),
             None if code[offset..].starts_with("}}") => return (start + offset, code_len),
             None => {}

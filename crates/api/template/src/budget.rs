@@ -27,10 +27,10 @@ impl Budget {
     /// Adds `bytes` to the amount spent. Fails if the budget is exceeded.
     pub fn charge(&self, bytes: usize) -> Result<(), Cause> {
         self.spent.set(self.spent.get().saturating_add(bytes));
-        match self.spent() <= self.limit {
-            true => Ok(()),
-            false => Err(Cause::OverBudget(self.limit)),
+        if self.spent() > self.limit {
+            return Err(Cause::OverBudget(self.limit));
         }
+        Ok(())
     }
 
     pub(super) fn charge_step(&self) -> Result<(), Cause> {

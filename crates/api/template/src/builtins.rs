@@ -19,34 +19,37 @@ type Result<T> = std::result::Result<T, Cause>;
 
 /// Calls a built-in function.
 pub fn call(name: &str, args: &[Value], budget: &Budget) -> Result<Value> {
-    let escape = |escape: fn(&str) -> String| {
-        let text = Zeroizing::new(print::print(args, budget)?.into_string());
-        let escaped = Value::from(escape(&text));
-        budget.charge(escaped.as_str().map_or(0, str::len)).map(|()| escaped)
-    };
-    let ordered = |a, b, test: fn(Ordering) -> bool| Ok(Value::Bool(test(order(a, b)?)));
     match (name, args) {
         ("not", [value]) => Ok(Value::Bool(!value.is_true())),
         ("len", [value]) => length(value).map(Value::from),
-        ("index", [object, keys @ ..]) => keys.iter().try_fold(object.clone(), |o, k| index(&o, k)),
+        ("index", [object, keys @ ..]) => {
+            keys.iter().try_fold(object.clone(), |object, key| index(&object, key))
+        }
         ("slice", [object, bounds @ ..]) => slice(object, bounds, budget),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
             equals_any(first, others).map(Value::Bool)
         }
         ("ne", [a, b]) => Ok(Value::Bool(!equals(a, b)?)),
-        ("lt", [a, b]) => ordered(a, b, Ordering::is_lt),
-        ("le", [a, b]) => ordered(a, b, Ordering::is_le),
-        ("gt", [a, b]) => ordered(a, b, Ordering::is_gt),
-        ("ge", [a, b]) => ordered(a, b, Ordering::is_ge),
+        ("lt", [a, b]) => Ok(Value::Bool(order(a, b)?.is_lt())),
+        ("le", [a, b]) => Ok(Value::Bool(order(a, b)?.is_le())),
+        ("gt", [a, b]) => Ok(Value::Bool(order(a, b)?.is_gt())),
+        ("ge", [a, b]) => Ok(Value::Bool(order(a, b)?.is_ge())),
         ("print", _) => print::print(args, budget).map(Output::into_value),
         ("println", _) => print::println(args, budget).map(Output::into_value),
         ("printf", [Value::String(format), args @ ..]) => printf::printf(format, args, budget),
-        ("html", _) => escape(gotmpl::html_escape),
-        ("js", _) => escape(gotmpl::js_escape),
-        ("urlquery", _) => escape(gotmpl::url_encode),
+        ("html", _) => print_escaped(args, gotmpl::html_escape, budget),
+        ("js", _) => print_escaped(args, gotmpl::js_escape, budget),
+        ("urlquery", _) => print_escaped(args, gotmpl::url_encode, budget),
         ("call", [value, ..]) => Err(type_error("call of non-function", value)),
         _ => Err(wrong_arguments(name)),
     }
+}
+
+fn print_escaped(args: &[Value], escape: fn(&str) -> String, budget: &Budget) -> Result<Value> {
+    let text = Zeroizing::new(print::print(args, budget)?.into_string());
+    let escaped = Value::from(escape(&text));
+    budget.charge(escaped.as_str().map_or(0, str::len))?;
+    Ok(escaped)
 }
 
 pub fn wrong_arguments(function: &str) -> Cause {
@@ -80,8 +83,11 @@ fn index(object: &Value, key: &Value) -> Result<Value> {
     match object {
         Value::Map(entries) => {
             let key = key.as_str().ok_or_else(|| type_error("map key", key))?;
-            let zero = || if object.is_string_map() { "".into() } else { Value::Nil };
-            Ok(entries.get(key).cloned().unwrap_or_else(zero))
+            match entries.get(key) {
+                Some(value) => Ok(value.clone()),
+                None if object.is_string_map() => Ok("".into()),
+                None => Ok(Value::Nil),
+            }
         }
         Value::List(items) => items.get(position(key)?).cloned().ok_or_else(out_of_range),
         Value::String(text) => {
@@ -104,6 +110,7 @@ fn slice(object: &Value, bounds: &[Value], budget: &Budget) -> Result<Value> {
         }
         _ => Err(Cause::failed("invalid slice indexes")),
     };
+
     match object {
         Value::String(text) => {
             let bytes = text.as_bytes().get(range(text.len())?).ok_or_else(out_of_range)?;
@@ -150,7 +157,10 @@ fn order(a: &Value, b: &Value) -> Result<Ordering> {
         _ => a.as_integer().zip(b.as_integer()).map(|(a, b)| a.cmp(&b)),
     };
     ordering.ok_or_else(|| {
-        let (a, b) = (a.type_name(), b.type_name());
-        Cause::failed(format!("incompatible types for comparison: {a} and {b}"))
+        Cause::failed(format!(
+            "incompatible types for comparison: {} and {}",
+            a.type_name(),
+            b.type_name()
+        ))
     })
 }

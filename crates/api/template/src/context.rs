@@ -73,17 +73,20 @@ impl Context {
             ("Name", text(&self.service_name)),
             ("Labels", Value::map(labels)),
         ];
+
         let platform = [("Architecture", text(&self.architecture)), ("OS", text(&self.os))];
         let node = [
             ("ID", text(&self.node_id)),
             ("Hostname", text(&self.node_hostname)),
             ("Platform", Value::Struct(platform.into())),
         ];
+
         let task = [
             ("ID", text(&self.task_id)),
             ("Name", text(&self.task_name)),
             ("Slot", text(&self.task_slot)),
         ];
+
         let root = [
             ("Service", Value::Struct(service.into())),
             ("Node", Value::Struct(node.into())),
@@ -127,6 +130,7 @@ impl TaskEnvironment<'_, '_> {
         let [Value::String(key)] = args else {
             return Err(Cause::failed(format!("{function}: expected one string argument")));
         };
+
         match (self.lookup)(source, key) {
             Some(data) => {
                 budget.charge(data.len())?;

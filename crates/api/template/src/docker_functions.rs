@@ -21,29 +21,31 @@ const MAX_EXACT_INTEGER: f64 = 9_007_199_254_740_992.0;
 
 /// Calls a function of Docker. Returns `None` for built-in functions.
 pub fn call(name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value>> {
-    let convert = |convert: fn(&str) -> String| Ok(convert(&single_string(name, args)?).into());
     let result = match (name, args) {
         ("join", _) => join(args, budget),
         ("json", _) => json(args),
-        ("lower", _) => convert(str::to_lowercase),
+        ("lower", _) => map_string(name, args, str::to_lowercase),
         ("pad", _) => pad(args),
         ("split", _) => split(args, budget),
-        ("title", _) => convert(title),
+        ("title", _) => map_string(name, args, title),
         ("truncate", _) => truncate(args),
-        ("upper", _) => convert(str::to_uppercase),
+        ("upper", _) => map_string(name, args, str::to_uppercase),
         // JSON null represents an empty list or map.
         ("len", [Value::Nil]) => Ok(Value::Int(0)),
         ("index", [Value::Nil, Value::String(_)]) => Ok("".into()),
         _ => return None,
     };
-    let charge = |value: Value| budget.charge(value.as_str().map_or(0, str::len)).map(|()| value);
-    Some(result.and_then(charge))
+
+    Some(result.and_then(|value| {
+        budget.charge(value.as_str().map_or(0, str::len))?;
+        Ok(value)
+    }))
 }
 
-/// Returns the single string argument of `function`.
-fn single_string(function: &str, args: &[Value]) -> Result<String> {
+/// Applies `convert` to the single string argument of `function`.
+fn map_string(function: &str, args: &[Value], convert: fn(&str) -> String) -> Result<Value> {
     match args {
-        [Value::String(text)] => Ok(text.to_string()),
+        [Value::String(text)] => Ok(convert(text).into()),
         [other] => {
             Err(Cause::Failed(format!("{function}: expected a string, got {}", other.type_name())))
         }
@@ -77,10 +79,12 @@ fn split(args: &[Value], budget: &Budget) -> Result<Value> {
             "split: expected a string and a separator, e.g. {{split .Text \",\"}}".into(),
         ));
     };
+
     budget.charge(input.split(separator.as_str()).count().saturating_mul(PART_COST))?;
-    let parts: Vec<Value> = match separator.is_empty() {
-        true => input.chars().map(|ch| Value::from(ch.to_string())).collect(),
-        false => input.split(separator.as_str()).map(|part| Value::from(part.to_owned())).collect(),
+    let parts: Vec<Value> = if separator.is_empty() {
+        input.chars().map(|ch| Value::from(ch.to_string())).collect()
+    } else {
+        input.split(separator.as_str()).map(Value::from).collect()
     };
     Ok(Value::List(parts.into()))
 }
@@ -111,18 +115,20 @@ fn pad(args: &[Value]) -> Result<Value> {
             "pad: expected a string and two numbers, e.g. {{pad .Text 1 1}}".into(),
         ));
     };
-    let spaces = |number: i64| -> Result<String> {
-        let number = usize::try_from(number).ok().filter(|number| *number <= MAX_PADDING);
-        let number = number
-            .ok_or_else(|| Cause::Failed(format!("pad: expected 0 to {MAX_PADDING} spaces")))?;
-        Ok(" ".repeat(number))
-    };
-    let (before, after) = (spaces(*before)?, spaces(*after)?);
-    Ok(Value::from(if input.is_empty() {
-        String::new()
-    } else {
-        format!("{before}{}{after}", input.as_str())
-    }))
+    let before = spaces(*before)?;
+    let after = spaces(*after)?;
+
+    if input.is_empty() {
+        return Ok("".into());
+    }
+    Ok(format!("{before}{}{after}", input.as_str()).into())
+}
+
+fn spaces(count: i64) -> Result<String> {
+    match usize::try_from(count) {
+        Ok(count @ ..=MAX_PADDING) => Ok(" ".repeat(count)),
+        _ => Err(Cause::Failed(format!("pad: expected 0 to {MAX_PADDING} spaces"))),
+    }
 }
 
 /// Capitalizes the first letter of each word.

@@ -83,14 +83,15 @@ struct Execution<'a> {
 impl<'a> Execution<'a> {
     fn descend(&mut self) -> Result<()> {
         self.depth += 1;
-        match self.depth {
-            ..=MAX_DEPTH => Ok(()),
-            _ => Err(Cause::Invalid(format!("exceeded maximum template depth ({MAX_DEPTH})"))),
+        if self.depth > MAX_DEPTH {
+            return Err(Cause::Invalid(format!("exceeded maximum template depth ({MAX_DEPTH})")));
         }
+        Ok(())
     }
 
     fn list(&mut self, list: &'a ListNode, dot: &Value) -> Result<Flow> {
         self.descend()?;
+
         let mut flow = Flow::Completed;
         for node in &list.nodes {
             flow = self.node(node, dot)?;
@@ -98,25 +99,28 @@ impl<'a> Execution<'a> {
                 break;
             }
         }
+
         self.depth -= 1;
         Ok(flow)
     }
 
     fn node(&mut self, node: &'a Node, dot: &Value) -> Result<Flow> {
         self.budget.charge_step()?;
-        let completed = |()| Flow::Completed;
         match node {
-            Node::Text(text) => self.output.push(&text.text).map(completed),
-            Node::Action(action) => self.action(&action.pipe, dot).map(completed),
-            Node::If(branch) => self.conditional(branch, dot, false),
-            Node::With(branch) => self.conditional(branch, dot, true),
-            Node::Range(branch) => self.range(branch, dot),
-            Node::Template(call) => self.call_template(call, dot).map(completed),
-            Node::List(list) => self.list(list, dot),
-            Node::Define(_) => Ok(Flow::Completed),
-            Node::Break(_) => Ok(Flow::Break),
-            Node::Continue(_) => Ok(Flow::Continue),
+            Node::Text(text) => self.output.push(&text.text)?,
+            Node::Action(action) => self.action(&action.pipe, dot)?,
+            Node::Template(call) => self.call_template(call, dot)?,
+            Node::Define(_) => {}
+
+            // These nodes may end the current iteration of a loop.
+            Node::If(branch) => return self.conditional(branch, dot, false),
+            Node::With(branch) => return self.conditional(branch, dot, true),
+            Node::Range(branch) => return self.range(branch, dot),
+            Node::List(list) => return self.list(list, dot),
+            Node::Break(_) => return Ok(Flow::Break),
+            Node::Continue(_) => return Ok(Flow::Continue),
         }
+        Ok(Flow::Completed)
     }
 
     fn action(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<()> {
@@ -130,35 +134,45 @@ impl<'a> Execution<'a> {
     fn conditional(&mut self, branch: &'a BranchNode, dot: &Value, sets_dot: bool) -> Result<Flow> {
         let scope = self.variables.len();
         let value = self.pipeline(&branch.pipe, dot)?;
+
         let flow = match &branch.else_body {
             _ if value.is_true() => self.list(&branch.body, if sets_dot { &value } else { dot }),
             Some(body) => self.list(body, dot),
             None => Ok(Flow::Completed),
         };
+
         self.variables.truncate(scope);
         flow
     }
 
     fn range(&mut self, branch: &'a BranchNode, dot: &Value) -> Result<Flow> {
-        let (scope, pipe) = (self.variables.len(), &branch.pipe);
+        let pipe = &branch.pipe;
+        let scope = self.variables.len();
         let collection = self.pipeline(pipe, dot)?;
-        let (body_scope, mut is_empty) = (self.variables.len(), true);
+        let body_scope = self.variables.len();
+
+        let mut is_empty = true;
         for (key, element) in elements(&collection, pipe.decl.len())? {
             is_empty = false;
             self.budget.charge_step()?;
             self.budget.charge(key.as_str().map_or(0, str::len))?;
+
             // A single variable receives the element, and two receive the key and the element.
             for (name, value) in pipe.decl.iter().rev().zip([element.clone(), key]) {
                 *self.variable(name)? = value;
             }
+
             let flow = self.list(&branch.body, &element)?;
             self.variables.truncate(body_scope);
             if flow == Flow::Break {
                 break;
             }
         }
-        let otherwise = branch.else_body.as_ref().filter(|_| is_empty);
-        let flow = otherwise.map_or(Ok(Flow::Completed), |body| self.list(body, dot));
+
+        let flow = match &branch.else_body {
+            Some(body) if is_empty => self.list(body, dot),
+            _ => Ok(Flow::Completed),
+        };
         self.variables.truncate(scope);
         flow
     }
@@ -168,7 +182,13 @@ impl<'a> Execution<'a> {
         self.budget.charge(call.name.len())?;
         let body = self.template.definitions.get(&call.name);
         let body = body.ok_or_else(|| Cause::Invalid("the template is not defined".into()))?;
-        let dot = call.pipe.as_ref().map_or(Ok(Value::Nil), |pipe| self.pipeline(pipe, dot))?;
+
+        let dot = match &call.pipe {
+            Some(pipe) => self.pipeline(pipe, dot)?,
+            None => Value::Nil,
+        };
+
+        // The called template does not see the caller's variables.
         let outer = std::mem::replace(&mut self.variables, vec![("$", dot.clone())]);
         self.list(body, &dot)?;
         self.variables = outer;
@@ -179,6 +199,7 @@ impl<'a> Execution<'a> {
     fn pipeline(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<Value> {
         self.offset = pipe.pos.offset;
         self.descend()?;
+
         let mut value = None;
         for command in &pipe.commands {
             if let Some((first, operands)) = command.args.split_first() {
@@ -188,11 +209,13 @@ impl<'a> Execution<'a> {
                 value = Some(self.evaluate(first, operands, value, dot)?);
             }
         }
+
         let value = value.unwrap_or(Value::Nil);
         for name in &pipe.decl {
-            match pipe.is_assign {
-                true => *self.variable(name)? = value.clone(),
-                false => self.variables.push((name, value.clone())),
+            if pipe.is_assign {
+                *self.variable(name)? = value.clone();
+            } else {
+                self.variables.push((name, value.clone()));
             }
         }
         self.depth -= 1;
@@ -225,9 +248,12 @@ impl<'a> Execution<'a> {
                 (Value::from(&**text), &[])
             }
         };
+
         if operands.is_empty() && input.is_none() {
             return self.follow(object, path);
         }
+
+        // A field with arguments is a method. The fields before it must exist.
         let Some((method, path)) = path.split_last() else {
             return Err(Cause::Invalid("can't give argument to non-function".into()));
         };
@@ -255,16 +281,19 @@ impl<'a> Execution<'a> {
         dot: &Value,
     ) -> Result<Value> {
         if matches!(name, "and" | "or") {
+            // `or` stops at the first true operand, and `and` at the first false one.
+            let stops_at = name == "or";
             let mut last = None;
             for operand in operands {
                 let value = self.evaluate(operand, &[], None, dot)?;
-                if value.is_true() == (name == "or") {
+                if value.is_true() == stops_at {
                     return Ok(value);
                 }
                 last = Some(value);
             }
             return input.or(last).ok_or_else(|| builtins::wrong_arguments(name));
         }
+
         let args = self.arguments(operands, input, dot)?;
         self.budget.charge(args.iter().filter_map(Value::as_str).map(str::len).sum())?;
         let result = self.environment.call(name, &args, self.budget);

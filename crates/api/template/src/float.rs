@@ -5,7 +5,8 @@ const DEFAULT_PRECISION: usize = 6;
 
 /// Formats the absolute value of `number`. Returns `None` if the verb does not apply to floats.
 pub fn format(number: f64, verb: char, precision: Option<usize>) -> Option<String> {
-    let (number, digits) = (number.abs(), precision.unwrap_or(DEFAULT_PRECISION));
+    let number = number.abs();
+    let digits = precision.unwrap_or(DEFAULT_PRECISION);
     let text = match verb {
         'f' | 'F' => format!("{number:.digits$}"),
         'e' | 'E' => {
@@ -20,7 +21,10 @@ pub fn format(number: f64, verb: char, precision: Option<usize>) -> Option<Strin
 
 /// Returns the mantissa with `digits` decimals, or with as few as identify the number, and the exponent.
 fn decompose(number: f64, digits: Option<usize>) -> (String, i32) {
-    let text = digits.map_or_else(|| format!("{number:e}"), |digits| format!("{number:.digits$e}"));
+    let text = match digits {
+        Some(digits) => format!("{number:.digits$e}"),
+        None => format!("{number:e}"),
+    };
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     (mantissa.to_owned(), exponent.parse().unwrap_or_default())
 }
@@ -32,14 +36,17 @@ fn scientific(mantissa: &str, exponent: i32) -> String {
 /// `%g`: scientific notation for large and small exponents, without trailing zeros.
 fn compact(number: f64, significant: Option<usize>) -> String {
     let (mantissa, exponent) = decompose(number, significant.map(|digits| digits - 1));
-    let mantissa = match mantissa.contains('.') {
-        true => mantissa.trim_end_matches('0').trim_end_matches('.'),
-        false => &mantissa,
+    let mantissa = if mantissa.contains('.') {
+        mantissa.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        &mantissa
     };
+
     let threshold = i32::try_from(significant.unwrap_or(DEFAULT_PRECISION)).unwrap_or(i32::MAX);
     if !(-4..threshold).contains(&exponent) {
         return scientific(mantissa, exponent);
     }
+
     let decimals = i32::try_from(mantissa.len().saturating_sub("0.".len())).unwrap_or_default();
     let decimals = usize::try_from(decimals - exponent).unwrap_or_default();
     format!("{number:.decimals$}")

@@ -76,8 +76,8 @@ impl<'a> Expander<'a> {
     pub fn expand_name(&self, template: &str) -> Result<String, TemplateError> {
         let budget = Budget::new(NAME_BUDGET);
         let name = self.render(template, VALUE_FUNCTIONS, &|_, _| None, &budget)?;
-        let charged = self.budget.charge(budget.spent());
-        charged.map(|()| name).map_err(|_| TemplateError::OverBudget(TASK_BUDGET))
+        self.budget.charge(budget.spent()).map_err(|_| TemplateError::OverBudget(TASK_BUDGET))?;
+        Ok(name)
     }
 
     /// Expands the data of a config or secret.
@@ -99,9 +99,12 @@ impl<'a> Expander<'a> {
         if !source.contains("{{") {
             return Ok(source.to_owned());
         }
+
         let template = parse(source, functions)?;
         let data = self.data.get_or_init(|| self.context.to_value());
-        // Only the repetition of literal text consumes the budget.
+
+        // A large config with one placeholder must not exceed the budget, so printing the literal
+        // text once is free. Only its repetition in a loop counts.
         budget.extend(source.len());
         let output = template.execute(data, &TaskEnvironment { lookup }, budget);
         output.map_err(|failure| TemplateError::new(source, failure))
@@ -110,18 +113,26 @@ impl<'a> Expander<'a> {
 
 /// Parses the template of a task. Rejects oversized actions before the parser allocates memory for them.
 fn parse(source: &str, functions: &[&str]) -> Result<Template, TemplateError> {
-    let too_complex = |scope, max| Err(TemplateError::TooComplex { scope, max });
     let mut total_bytes = 0;
     for action in blocks::actions(source) {
         total_bytes += action.code_len + "{{}}".len();
         if !action.is_closed {
             return Err(TemplateError::Unclosed);
-        } else if action.code_len > MAX_ACTION_BYTES {
-            return too_complex("a placeholder", MAX_ACTION_BYTES);
-        } else if total_bytes > MAX_TOTAL_BYTES {
-            return too_complex("all placeholders", MAX_TOTAL_BYTES);
+        }
+        if action.code_len > MAX_ACTION_BYTES {
+            return Err(TemplateError::TooComplex {
+                scope: "a placeholder",
+                max: MAX_ACTION_BYTES,
+            });
+        }
+        if total_bytes > MAX_TOTAL_BYTES {
+            return Err(TemplateError::TooComplex {
+                scope: "all placeholders",
+                max: MAX_TOTAL_BYTES,
+            });
         }
     }
+
     Template::parse(source, functions).map_err(|failure| TemplateError::new(source, failure))
 }
 
@@ -143,6 +154,7 @@ pub fn check_data(data: &[u8]) -> Result<(), TemplateError> {
     let source = std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8)?;
     let root = Context::default().to_value();
     let environment = TaskEnvironment { lookup: &|_, _| None };
+
     for (offset, path) in parse(source, FILE_FUNCTIONS)?.unconditional_fields() {
         let field =
             path.iter().try_fold(root.clone(), |value, name| environment.field(&value, "", name));

@@ -22,9 +22,11 @@ impl Template {
         let parsed = Parser::new(source, "{{", "}}").and_then(Parser::parse);
         let (root, defines) = parsed.map_err(|error| syntax_failure(source, &error))?;
         Checker::new(functions).list(&root)?;
+
         let mut definitions = BTreeMap::<SmolStr, ListNode>::new();
         for define in defines {
             Checker::new(functions).list(&define.body)?;
+            // As in Go, a name may be defined several times if at most one body is not empty.
             if definitions.get(&define.name).is_none_or(ListNode::is_empty_tree) {
                 definitions.insert(define.name, define.body);
             } else if !define.body.is_empty_tree() {
@@ -75,6 +77,7 @@ fn syntax_failure(source: &str, error: &gotmpl::TemplateError) -> Failure {
     else {
         return Failure { offset: 0, cause: Cause::Syntax(error.to_string()) };
     };
+
     let previous_lines = source.split_inclusive('\n').take(line.saturating_sub(1));
     let start: usize = previous_lines.map(str::len).sum();
     let previous_chars = source[start..].chars().take(col.saturating_sub(1));
@@ -119,14 +122,17 @@ impl<'a> Checker<'a> {
     }
 
     fn branch(&mut self, branch: &'a BranchNode, is_loop: bool) -> Result<(), Failure> {
-        let (scope, was_in_loop) = (self.declared.len(), self.is_in_loop);
+        let scope = self.declared.len();
         self.pipeline(&branch.pipe)?;
+
+        let was_in_loop = self.is_in_loop;
         self.is_in_loop |= is_loop;
         self.list(&branch.body)?;
         self.is_in_loop = was_in_loop;
         if let Some(body) = &branch.else_body {
             self.list(body)?;
         }
+
         for name in self.declared.drain(scope..) {
             self.counts.entry(name).and_modify(|count| *count -= 1);
         }
@@ -138,6 +144,7 @@ impl<'a> Checker<'a> {
             self.declared.push(name);
             *self.counts.entry(name).or_default() += 1;
         }
+
         for (stage, command) in pipe.commands.iter().enumerate() {
             let is_constant = matches!(
                 command.args.first(),
@@ -149,6 +156,7 @@ impl<'a> Checker<'a> {
                         | Expr::String(..)
                 )
             );
+
             if stage > 0 && is_constant {
                 let reason = format!("non executable command in pipeline stage {}", stage + 1);
                 return Err(invalid(command.pos.offset, reason));

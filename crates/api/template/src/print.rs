@@ -37,7 +37,8 @@ pub(super) fn write_default(out: &mut Output<'_>, value: &Value) -> Result {
 
 /// Concatenates the values, adding a space between two operands if neither is a string.
 pub(super) fn print<'b>(args: &[Value], budget: &'b Budget) -> Result<Output<'b>> {
-    let (mut out, mut follows_string) = (Output::new(budget), true);
+    let mut out = Output::new(budget);
+    let mut follows_string = true;
     for value in args {
         let is_string = value.as_str().is_some();
         out.push(if is_string || follows_string { "" } else { " " })?;
@@ -71,6 +72,8 @@ impl Directive<'_> {
     pub fn write(self, out: &mut Output<'_>, value: &Value) -> Result {
         out.budget.charge_step()?;
         out.budget.charge(self.precision.unwrap_or(0))?;
+
+        // `None` means that the verb does not apply to the type of the value.
         let written = match (value, self.verb) {
             (_, 'T') => Some(self.pad(out, value.type_name())),
             (Value::Nil, 'v') => Some(self.pad(out, "<nil>")),
@@ -96,6 +99,7 @@ impl Directive<'_> {
                 Some(self.write_all(out, ["{", "}"], fields))
             }
         };
+
         written.unwrap_or_else(|| {
             out.push(&format!("%!{}(", self.verb))?;
             write_typed(out, value)?;
@@ -145,6 +149,7 @@ impl Directive<'_> {
             false if self.has(' ') => " ",
             false => "",
         };
+
         if self.has('0') && allows_zeros {
             out.push(sign)?;
             return Self { width: self.width.saturating_sub(sign.len()), ..self }.pad(out, digits);
@@ -152,10 +157,12 @@ impl Directive<'_> {
         Self { flags: "", ..self }.pad(out, &format!("{sign}{digits}"))
     }
 
+    /// Returns `None` if the verb does not apply to integers.
     fn integer(self, out: &mut Output<'_>, number: i128) -> Option<Result> {
         let magnitude = number.unsigned_abs();
         let character = u32::try_from(number).ok().and_then(char::from_u32);
         let character = character.unwrap_or(char::REPLACEMENT_CHARACTER).to_string();
+
         let (prefix, digits) = match self.verb {
             'd' | 'v' => ("", magnitude.to_string()),
             'b' => ("0b", format!("{magnitude:b}")),
@@ -168,7 +175,9 @@ impl Directive<'_> {
             'U' => return Some(self.pad(out, &format!("U+{magnitude:04X}"))),
             _ => return None,
         };
+
         let prefix = if self.has('#') || self.verb == 'O' { prefix } else { "" };
+        // The zeros follow the prefix, so they are added here. A precision overrides the `0` flag.
         let is_zero_padded = self.has('0') && !self.is_left_aligned;
         let has_sign = number < 0 || self.has('+') || self.has(' ');
         let padded = if is_zero_padded { self.width.saturating_sub(has_sign.into()) } else { 0 };
@@ -176,10 +185,12 @@ impl Directive<'_> {
         Some(self.number(out, number < 0, &format!("{prefix}{zeros}{digits}"), false))
     }
 
+    /// Returns `None` if the verb does not apply to strings.
     fn string(self, out: &mut Output<'_>, text: &str) -> Option<Result> {
         let end = self.precision.and_then(|count| text.char_indices().nth(count));
         let truncated = end.map_or(text, |(end, _)| &text[..end]);
         let is_raw = |ch: char| ch != '`' && (ch == '\t' || !ch.is_control());
+
         let encoded = Zeroizing::new(match self.verb {
             'v' if self.has('#') => quote(truncated, '"', false),
             's' | 'v' => return Some(self.pad(out, truncated)),
@@ -192,15 +203,22 @@ impl Directive<'_> {
     }
 
     fn hex(self, text: &str) -> String {
-        let (mut hex, is_spaced) = (String::new(), self.has(' '));
-        for (position, byte) in text.bytes().take(self.precision.unwrap_or(usize::MAX)).enumerate()
-        {
-            hex += if is_spaced && position > 0 { " " } else { "" };
-            hex += if self.has('#') && (is_spaced || position == 0) { "0x" } else { "" };
-            hex.extend(
-                [byte >> 4, byte & 0xf].map(|n| char::from_digit(n.into(), 16).unwrap_or('0')),
-            );
+        let is_spaced = self.has(' ');
+        let bytes = text.bytes().take(self.precision.unwrap_or(usize::MAX));
+
+        let mut hex = String::new();
+        for (position, byte) in bytes.enumerate() {
+            if is_spaced && position > 0 {
+                hex.push(' ');
+            }
+            if self.has('#') && (is_spaced || position == 0) {
+                hex.push_str("0x");
+            }
+            for nibble in [byte >> 4, byte & 0xf] {
+                hex.extend(char::from_digit(nibble.into(), 16));
+            }
         }
+
         if self.verb == 'X' {
             hex.make_ascii_uppercase();
         }

@@ -21,12 +21,17 @@ pub fn printf(format: &str, args: &[Value], budget: &Budget) -> Result<Value, Ca
         scanner.write_directive(&mut out)?;
     }
     out.push(scanner.rest)?;
-    let unused = args.get(scanner.next..).filter(|_| !scanner.is_reordered).unwrap_or_default();
-    for (position, value) in unused.iter().enumerate() {
-        out.push(if position == 0 { "%!(EXTRA " } else { ", " })?;
-        write_typed(&mut out, value)?;
+
+    // As in Go, unused arguments are not reported if the format selects any by index.
+    if !scanner.is_reordered
+        && let Some(unused @ [_, ..]) = args.get(scanner.next..)
+    {
+        for (position, value) in unused.iter().enumerate() {
+            out.push(if position == 0 { "%!(EXTRA " } else { ", " })?;
+            write_typed(&mut out, value)?;
+        }
+        out.push(")")?;
     }
-    out.push(if unused.is_empty() { "" } else { ")" })?;
     Ok(out.into_value())
 }
 
@@ -47,22 +52,28 @@ impl<'a> Scanner<'a> {
         let flags = self.take_while(|ch| FLAGS.contains(&ch));
         // Remove duplicates, because the flags are searched for each element of a collection.
         let flags: String = FLAGS.iter().filter(|flag| flags.contains(**flag)).collect();
+
         let width = self.number(out, "%!(BADWIDTH)")?.unwrap_or(0);
-        let precision = match self.skip('.') {
-            true => usize::try_from(self.number(out, "%!(BADPREC)")?.unwrap_or(0)).ok(),
-            false => None,
+        let precision = if self.skip('.') {
+            usize::try_from(self.number(out, "%!(BADPREC)")?.unwrap_or(0)).ok()
+        } else {
+            None
         };
+
         self.select_argument();
         let Some(verb) = self.rest.chars().next() else { return out.push("%!(NOVERB)") };
         self.skip(verb);
         if verb == '%' {
             return out.push("%");
-        } else if self.has_bad_index {
+        }
+        if self.has_bad_index {
             return out.push(&format!("%!{verb}(BADINDEX)"));
         }
+
         let Some(value) = self.next_argument() else {
             return out.push(&format!("%!{verb}(MISSING)"));
         };
+
         let is_left_aligned = width < 0 || flags.contains('-');
         let width = width.unsigned_abs().into();
         Directive { flags: &flags, width, is_left_aligned, precision, verb }.write(out, value)
@@ -79,8 +90,12 @@ impl<'a> Scanner<'a> {
                 digits => digits.parse().ok(),
             }
         };
+
         let number = number.filter(|number| number.unsigned_abs() <= MAX_WIDTH);
-        out.push(if number.is_none() { error } else { "" }).map(|()| number)
+        if number.is_none() {
+            out.push(error)?;
+        }
+        Ok(number)
     }
 
     /// Consumes an argument index such as `[2]`, if present.
@@ -97,11 +112,15 @@ impl<'a> Scanner<'a> {
     }
 
     fn next_argument(&mut self) -> Option<&'a Value> {
-        self.args.get(self.next).inspect(|_| self.next += 1)
+        let argument = self.args.get(self.next)?;
+        self.next += 1;
+        Some(argument)
     }
 
     fn skip(&mut self, ch: char) -> bool {
-        self.rest.strip_prefix(ch).inspect(|rest| self.rest = rest).is_some()
+        let Some(rest) = self.rest.strip_prefix(ch) else { return false };
+        self.rest = rest;
+        true
     }
 
     fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {

@@ -72,6 +72,7 @@ impl ClusterSpec {
         let api::Annotations { name, labels } = spec.annotations.clone().unwrap_or_default();
         let reported = spec.reported_raft.unwrap_or_default();
         let task_history_retention_limit = Some(spec.task_history_limit);
+
         Self {
             name,
             labels: Some(labels),
@@ -109,21 +110,28 @@ impl ClusterSpec {
     /// Applies the changes to `spec`.
     pub fn apply(self, spec: &mut api::ClusterSpec) -> Result<()> {
         let Self { raft, ca_config, .. } = self;
+
         let annotations = spec.annotations.get_or_insert_default();
-        set(&mut annotations.name, Some(self.name).filter(|name| !name.is_empty()));
+        if !self.name.is_empty() {
+            annotations.name = self.name;
+        }
         set(&mut annotations.labels, self.labels);
         set(&mut spec.task_history_limit, self.orchestration.task_history_retention_limit);
+
         set(&mut spec.snapshot_interval, non_zero(raft.snapshot_interval));
         set(
             &mut spec.log_entries_for_slow_followers,
             non_zero(raft.log_entries_for_slow_followers),
         );
         spec.reported_raft = raft.apply_reported(spec.reported_raft.unwrap_or_default());
+
         set(&mut spec.autolock, self.encryption_config.auto_lock_managers);
         if let Some(driver) = self.task_defaults.log_driver {
             let driver: api::LogDriver = driver.into_api()?;
-            spec.default_log_driver = Some(driver).filter(|driver| *driver != Default::default());
+            let is_unset = driver == api::LogDriver::default();
+            spec.default_log_driver = if is_unset { None } else { Some(driver) };
         }
+
         set(&mut spec.force_rotate, ca_config.force_rotate);
         set(&mut spec.heartbeat_period, self.dispatcher.heartbeat_period.into_api()?.map(Some));
         set(&mut spec.node_cert_expiry, ca_config.node_cert_expiry.into_api()?.map(Some));
@@ -132,20 +140,29 @@ impl ClusterSpec {
 }
 
 impl Raft {
-    /// Applies the settings that are only reported. Defaults are not stored, so they do not require the feature.
+    /// Applies the settings that are stored and reported to clients but have no effect.
+    ///
+    /// Returns `None` if all of them have their default. The Docker CLI sends the full spec with
+    /// every update, and storing its defaults would require the cluster feature for these settings.
     fn apply_reported(
         &self,
         mut reported: api::ReportedRaftSettings,
     ) -> Option<api::ReportedRaftSettings> {
-        let change =
-            |tick, default| non_zero(tick).map(|tick| if tick == default { 0 } else { tick });
         set(&mut reported.keep_old_snapshots, self.keep_old_snapshots);
-        set(&mut reported.election_tick, change(self.election_tick, ELECTION_TICK));
-        set(&mut reported.heartbeat_tick, change(self.heartbeat_tick, HEARTBEAT_TICK));
-        Some(reported).filter(|reported| *reported != api::ReportedRaftSettings::default())
+        set(&mut reported.election_tick, tick_to_store(self.election_tick, ELECTION_TICK));
+        set(&mut reported.heartbeat_tick, tick_to_store(self.heartbeat_tick, HEARTBEAT_TICK));
+
+        (reported != api::ReportedRaftSettings::default()).then_some(reported)
     }
 }
 
+/// Returns `None` if the client omitted the tick. The default tick is stored as zero.
+fn tick_to_store(requested: u64, default: u64) -> Option<u64> {
+    let tick = non_zero(requested)?;
+    Some(if tick == default { 0 } else { tick })
+}
+
+/// Overwrites `setting` if there is a change.
 fn set<T>(setting: &mut T, change: Option<T>) {
     if let Some(value) = change {
         *setting = value;

@@ -9,10 +9,13 @@ use crate::spec::container::{ipc_mode, pull_policy};
 pub fn runtime_settings(task: &TaskSpec) -> Vec<(&'static str, String)> {
     let Some(container) = &task.container else { return Vec::new() };
     let access = container.host_access.clone().unwrap_or_default();
+
     let mut settings = container.cgroup.as_ref().map(cgroup_settings).unwrap_or_default();
     settings.extend(access.gpus.iter().map(|request| ("GPUs", request.to_string())));
-    let policy = (container.pull_policy != 0).then(|| pull_policy(container.pull_policy()));
-    let ipc = (container.ipc_mode != 0).then(|| ipc_mode(container.ipc_mode()));
+
+    let policy = if container.pull_policy == 0 { "" } else { pull_policy(container.pull_policy()) };
+    let ipc = if container.ipc_mode == 0 { "" } else { ipc_mode(container.ipc_mode()) };
+
     settings.extend([
         ("Host access", container.host_access_options().join(", ")),
         ("Device rules", access.device_cgroup_rules.join(", ")),
@@ -20,25 +23,29 @@ pub fn runtime_settings(task: &TaskSpec) -> Vec<(&'static str, String)> {
         ("Network of", access.network_service),
         ("PID namespace of", access.pid_service),
         ("IPC namespace of", access.ipc_service),
-        ("IPC mode", ipc.unwrap_or_default().to_owned()),
+        ("IPC mode", ipc.to_owned()),
         ("Domain name", container.domainname.clone()),
-        ("Pull policy", policy.unwrap_or_default().to_owned()),
+        ("Pull policy", policy.to_owned()),
     ]);
-    let annotations = container.annotations.iter();
-    settings.extend(annotations.map(|(key, value)| ("Annotation", format!("{key}={value}"))));
+
+    for (key, value) in &container.annotations {
+        settings.push(("Annotation", format!("{key}={value}")));
+    }
+
     for interface in task.networks.iter().filter_map(|network| network.interface.as_ref()) {
         settings.push(("Interface", interface.name.clone()));
         settings.push(("MAC address", interface.mac_address.clone()));
         settings.push(("Gateway priority", non_zero(interface.gateway_priority)));
     }
+
+    // Settings that have their default were added with an empty value.
     settings.retain(|(_, value)| !value.is_empty());
     settings
 }
 
 fn cgroup_settings(options: &CgroupOptions) -> Vec<(&'static str, String)> {
-    let swap = |bytes: i64| u64::try_from(bytes).map_or_else(|_| "unlimited".into(), format_binary);
     let mut settings = vec![
-        ("Swap", options.swap_bytes.map(swap).unwrap_or_default()),
+        ("Swap", options.swap_bytes.map(format_swap).unwrap_or_default()),
         ("Swappiness", options.memory_swappiness.map(|n| n.to_string()).unwrap_or_default()),
         ("OOM killer disabled", non_zero(options.oom_kill_disable)),
         ("CPU shares", non_zero(options.cpu_shares)),
@@ -49,6 +56,7 @@ fn cgroup_settings(options: &CgroupOptions) -> Vec<(&'static str, String)> {
         ("Cpuset memory nodes", options.cpuset_mems.clone()),
         ("Block I/O weight", non_zero(options.blkio_weight)),
     ];
+
     for device in &options.blkio_devices {
         let limits = [
             ("weight", u64::from(device.weight)),
@@ -62,6 +70,13 @@ fn cgroup_settings(options: &CgroupOptions) -> Vec<(&'static str, String)> {
         settings.push(("Block I/O", format!("{} {}", device.path, limits.join(" "))));
     }
     settings
+}
+
+fn format_swap(bytes: i64) -> String {
+    match u64::try_from(bytes) {
+        Ok(bytes) => format_binary(bytes),
+        Err(_) => "unlimited".into(),
+    }
 }
 
 /// Formats a value, or returns an empty string for the default.

@@ -6,7 +6,9 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use swarm_api::object::Stored;
-use swarm_api::{Network, NetworkDiagnosis, Node, PortConfig, Service, Task, subnet};
+use swarm_api::{
+    Network, NetworkAttachment, NetworkDiagnosis, Node, PortConfig, Service, Task, subnet,
+};
 
 /// Cluster objects that may be attached to a network.
 pub struct Members<'a> {
@@ -105,50 +107,68 @@ pub fn containers<'a>(
     network: &Network,
     tasks: impl IntoIterator<Item = &'a Task>,
 ) -> BTreeMap<String, NetworkEndpoint> {
-    let endpoint = |task: &Task| {
-        let id = Some(container_id(task)).filter(|id| !id.is_empty() && !task.is_terminal())?;
-        let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
-        let mut endpoint = NetworkEndpoint::new(network, task.full_name(), id, &attachment.address);
-        if let Some((address, net)) = static_ipv6(network, task).zip(network.ipv6_subnet()) {
-            endpoint.ipv6_address = format!("{address}/{}", net.prefix_len());
+    let mut endpoints = BTreeMap::new();
+    for task in tasks {
+        let id = container_id(task);
+        if id.is_empty() || task.is_terminal() {
+            continue;
         }
-        Some((id.to_owned(), endpoint))
-    };
-    tasks.into_iter().filter_map(endpoint).collect()
+        let Some(attachment) = attachment_to(network, task) else { continue };
+
+        let mut endpoint = NetworkEndpoint::new(network, task.full_name(), id, &attachment.address);
+        if let Some(address) = static_ipv6(network, task)
+            && let Some(subnet) = network.ipv6_subnet()
+        {
+            endpoint.ipv6_address = format!("{address}/{}", subnet.prefix_len());
+        }
+        endpoints.insert(id.to_owned(), endpoint);
+    }
+    endpoints
 }
 
 /// Returns the nodes attached to the network.
 pub fn peers(network: &Network, nodes: &[Node]) -> Vec<Peer> {
-    let peer = |node: &Node| {
-        let attachment = node.attachments.iter().find(|a| a.network_id == network.id)?;
+    let mut peers = Vec::new();
+    for node in nodes {
+        let attachment =
+            node.attachments.iter().find(|attachment| attachment.network_id == network.id);
+        let Some(attachment) = attachment else { continue };
+
         let description = node.description.clone().unwrap_or_default();
-        Some(Peer {
+        peers.push(Peer {
             name: node.hostname().to_owned(),
             id: node.id.clone(),
             ip: description.data_path_addr,
             address: attachment.address.clone(),
             address6: ipv6_address(network, &attachment.address),
             mtu: Some(description.data_path_mtu).filter(|mtu| *mtu > 0),
-        })
-    };
-    nodes.iter().filter_map(peer).collect()
+        });
+    }
+    peers
 }
 
 /// Returns the services attached to the network, keyed by name.
 pub fn services(network: &Network, members: &Members<'_>) -> BTreeMap<String, NetworkService> {
     let nodes_by_id: BTreeMap<&str, &Node> =
-        members.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
-    let entry = |service: &Service| {
+        members.nodes.iter().map(|node| (node.id.as_str(), node)).collect();
+
+    let mut services = BTreeMap::new();
+    for service in members.services {
         let endpoint = service.endpoint.clone().unwrap_or_default();
-        let vip = endpoint.virtual_ips.iter().find(|v| v.network_id == network.id);
-        let vip = vip.map_or("", |v| v.address.as_str());
-        let tasks = members.tasks.iter().filter(|t| t.service_id == service.id && !t.is_terminal());
-        let tasks: Vec<NetworkTask> = tasks
-            .filter_map(|t| task_entry(network, t, nodes_by_id.get(t.node_id.as_str()).copied()))
-            .collect();
-        if vip.is_empty() && tasks.is_empty() {
-            return None;
+        let vip = endpoint.virtual_ips.iter().find(|vip| vip.network_id == network.id);
+        let vip = vip.map_or("", |vip| vip.address.as_str());
+
+        let mut tasks = Vec::new();
+        for task in members.tasks {
+            if task.service_id == service.id && !task.is_terminal() {
+                let node = nodes_by_id.get(task.node_id.as_str()).copied();
+                tasks.extend(task_entry(network, task, node));
+            }
         }
+        if vip.is_empty() && tasks.is_empty() {
+            continue;
+        }
+
         let ports = if network.is_ingress() { &endpoint.ports[..] } else { &[] };
         let entry = NetworkService {
             vip: vip.to_owned(),
@@ -157,28 +177,38 @@ pub fn services(network: &Network, members: &Members<'_>) -> BTreeMap<String, Ne
             local_lb_index: 0,
             tasks,
         };
-        Some((service.name().to_owned(), entry))
-    };
-    members.services.iter().filter_map(entry).collect()
+        services.insert(service.name().to_owned(), entry);
+    }
+    services
+}
+
+fn attachment_to<'a>(network: &Network, task: &'a Task) -> Option<&'a NetworkAttachment> {
+    task.networks.iter().find(|attachment| attachment.network_id == network.id)
 }
 
 fn format_port(port: &PortConfig) -> String {
     format!("Target: {}, Publish: {}", port.target, port.published)
 }
 
+/// Returns `None` if the task is not attached to the network.
 fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<NetworkTask> {
-    let attachment = task.networks.iter().find(|a| a.network_id == network.id)?;
-    let address = node.and_then(|n| n.description.as_ref()).map_or("", |d| &d.data_path_addr);
+    let attachment = attachment_to(network, task)?;
+    let description = node.and_then(|node| node.description.as_ref());
+    let host_ip = description.map_or("", |description| &description.data_path_addr);
+    let endpoint_ip6 = match static_ipv6(network, task) {
+        Some(address) => address.to_string(),
+        None => ipv6_address(network, &attachment.address),
+    };
+
     Some(NetworkTask {
         name: task.full_name(),
         endpoint_id: container_id(task).to_owned(),
         endpoint_ip: attachment.address.clone(),
-        endpoint_ip6: static_ipv6(network, task)
-            .map_or_else(|| ipv6_address(network, &attachment.address), |ip| ip.to_string()),
+        endpoint_ip6,
         aliases: attachment.aliases.clone(),
         node: node.map_or("", Node::hostname).to_owned(),
         state: task.state().as_str_name().to_lowercase(),
-        info: [("Host IP".to_owned(), address.to_owned())].into(),
+        info: [("Host IP".to_owned(), host_ip.to_owned())].into(),
     })
 }
 
@@ -190,9 +220,11 @@ fn container_id(task: &Task) -> &str {
 
 /// Returns `address` in CIDR notation, or an empty string if no subnet contains it.
 fn ipv4_with_prefix(subnets: &[Ipv4Net], address: &str) -> String {
-    let parsed = address.parse::<Ipv4Addr>().ok();
-    let subnet = parsed.and_then(|ip| subnets.iter().find(|subnet| subnet.contains(&ip)));
-    subnet.map_or_else(String::new, |subnet| format!("{address}/{}", subnet.prefix_len()))
+    let Ok(ip) = address.parse::<Ipv4Addr>() else { return String::new() };
+    match subnets.iter().find(|subnet| subnet.contains(&ip)) {
+        Some(subnet) => format!("{address}/{}", subnet.prefix_len()),
+        None => String::new(),
+    }
 }
 
 fn static_ipv6(network: &Network, task: &Task) -> Option<std::net::Ipv6Addr> {
@@ -200,12 +232,14 @@ fn static_ipv6(network: &Network, task: &Task) -> Option<std::net::Ipv6Addr> {
 }
 
 fn ipv6_with_prefix(network: &Network, address: &str) -> String {
-    let ipv6 = ipv6_address(network, address);
-    network.ipv6_subnet().map_or_else(String::new, |net| format!("{ipv6}/{}", net.prefix_len()))
+    let Some(subnet) = network.ipv6_subnet() else { return String::new() };
+    format!("{}/{}", ipv6_address(network, address), subnet.prefix_len())
 }
 
 /// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is none.
 fn ipv6_address(network: &Network, address: &str) -> String {
-    let pair = network.ipv6_subnet().zip(address.parse().ok());
-    pair.map_or_else(String::new, |(net, address)| subnet::derive_ipv6(net, address).to_string())
+    match (network.ipv6_subnet(), address.parse()) {
+        (Some(net), Ok(address)) => subnet::derive_ipv6(net, address).to_string(),
+        _ => String::new(),
+    }
 }

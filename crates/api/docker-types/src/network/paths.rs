@@ -78,20 +78,18 @@ impl From<&TunnelState> for Tunnel {
 
 /// Returns the probe results for the paths between nodes.
 pub fn paths(network: &Network, members: &Members<'_>) -> Vec<NetworkPath> {
-    let hostname = |id: &str| {
-        let node = members.nodes.iter().find(|n| n.id == id);
-        node.map_or_else(|| id.to_owned(), |n| n.hostname().to_owned())
-    };
     let mut entries = Vec::new();
-    for diagnosis in members.diagnoses.iter().filter(|e| e.network_id == network.id) {
-        let from = hostname(&diagnosis.node_id);
+    for diagnosis in members.diagnoses.iter().filter(|diagnosis| diagnosis.network_id == network.id)
+    {
+        let from = hostname_or_id(members.nodes, &diagnosis.node_id);
         let Some(result) = &diagnosis.probe_result else {
             entries.push(NetworkPath { from, error: Some(diagnosis.error.clone()), probe: None });
             continue;
         };
+
         for path in &result.paths {
             let probe = PathProbe {
-                to: hostname(&path.node_id),
+                to: hostname_or_id(members.nodes, &path.node_id),
                 probed_at: rfc3339(result.probed_at.as_ref()),
                 reachable: path.rtt.is_some(),
                 plaintext_detected: result.plaintext_packets > 0,
@@ -105,23 +103,26 @@ pub fn paths(network: &Network, members: &Members<'_>) -> Vec<NetworkPath> {
     entries
 }
 
+fn hostname_or_id(nodes: &[Node], id: &str) -> String {
+    nodes.iter().find(|node| node.id == id).map_or(id, Node::hostname).to_owned()
+}
+
 /// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a smaller MTU than their
 /// interface are not considered, because only the node has that information.
 pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
     let spec = network.spec.clone().unwrap_or_default();
-    let option = |key: &str| spec.driver_opts.get(key).cloned();
-    let requested = option("mtu").or_else(|| option("com.docker.network.driver.mtu"));
-    let is_attached = |node: &&Node| node.attachments.iter().any(|a| a.network_id == network.id);
-    let underlay_mtus = nodes.iter().filter(is_attached).filter_map(|node| {
-        let mtu = node.description.as_ref()?.data_path_mtu;
-        (mtu > 0).then(|| (mtu, node.hostname()))
-    });
-    let Some((underlay, host)) = underlay_mtus.min() else {
+    let options = &spec.driver_opts;
+    let requested =
+        options.get("mtu").or_else(|| options.get("com.docker.network.driver.mtu")).cloned();
+
+    let Some((underlay, host)) = smallest_underlay_mtu(network, nodes) else {
         return Mtu { requested, ..Mtu::default() };
     };
+
     let (encapsulation, overhead) = spec.encapsulation();
     let max_mtu = underlay.saturating_sub(overhead);
     let container = requested.as_ref().and_then(|text| text.parse().ok()).unwrap_or(max_mtu);
+
     Mtu {
         requested,
         underlay: Some(underlay),
@@ -133,4 +134,18 @@ pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
              {container}"
         )),
     }
+}
+
+/// Returns the smallest MTU that an attached node has reported, and the hostname of that node.
+fn smallest_underlay_mtu<'a>(network: &Network, nodes: &'a [Node]) -> Option<(u32, &'a str)> {
+    let mut reported = Vec::new();
+    for node in nodes {
+        let is_attached =
+            node.attachments.iter().any(|attachment| attachment.network_id == network.id);
+        let mtu = node.description.as_ref().map_or(0, |description| description.data_path_mtu);
+        if is_attached && mtu > 0 {
+            reported.push((mtu, node.hostname()));
+        }
+    }
+    reported.into_iter().min()
 }

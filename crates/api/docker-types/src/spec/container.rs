@@ -185,23 +185,29 @@ impl Mirror for SecretReference {
 impl ContainerSpec {
     /// Rejects secret and config references without an ID, a name or a file name, as SwarmKit does.
     pub(super) fn check_references(&self) -> Result<()> {
-        let secrets =
-            self.secrets.iter().map(|s| ("secret", &s.secret_id, &s.secret_name, &s.file));
-        let configs =
-            self.configs.iter().map(|c| ("config", &c.config_id, &c.config_name, &c.file));
-        for (kind, id, name, file) in secrets.chain(configs) {
-            let message = match file.clone().into_api()? {
-                _ if id.is_empty() || name.is_empty() => format!("malformed {kind} reference"),
-                None => format!("malformed {kind} reference, no target provided"),
-                Some(file) if file.name.is_empty() => {
-                    format!("malformed file {kind} reference, invalid target file name provided")
-                }
-                Some(_) => continue,
-            };
-            return Err(DecodeError::Invalid(message));
+        for secret in &self.secrets {
+            check_reference("secret", &secret.secret_id, &secret.secret_name, &secret.file)?;
+        }
+        for config in &self.configs {
+            check_reference("config", &config.config_id, &config.config_name, &config.file)?;
         }
         Ok(())
     }
+}
+
+fn check_reference(kind: &str, id: &str, name: &str, file: &ZeroIsUnset<FileTarget>) -> Result<()> {
+    if id.is_empty() || name.is_empty() {
+        return Err(DecodeError::Invalid(format!("malformed {kind} reference")));
+    }
+
+    let message = match file.clone().into_api()? {
+        None => format!("malformed {kind} reference, no target provided"),
+        Some(file) if file.name.is_empty() => {
+            format!("malformed file {kind} reference, invalid target file name provided")
+        }
+        Some(_) => return Ok(()),
+    };
+    Err(DecodeError::Invalid(message))
 }
 
 /// The isolation technology of a container. Linux has only one.

@@ -62,6 +62,7 @@ impl Mirror for PortConfig {
             ("local", (PublishMode::Ingress, true)),
         ];
         let (mode, local) = choose("port PublishMode", &self.publish_mode, &modes)?;
+
         let proxy_versions = [("", false), (PROXY_VERSION, true)];
         Ok(api::PortConfig {
             name: self.name,

@@ -11,6 +11,7 @@ impl ServiceSpec {
         for network in self.attachments_mut() {
             inherit_addresses(network, &stored);
         }
+
         self.canary.inherit(stored.canary);
         self.schedule.inherit(stored.schedule);
         self.autoscale.inherit(stored.autoscale);
@@ -18,12 +19,14 @@ impl ServiceSpec {
         self.depends_on.inherit(stored.depends_on);
         self.priority.inherit(stored.priority);
         self.routes.inherit(stored.routes);
+
         if let (Some(task), Some(stored)) = (&mut self.task_template, stored.task_template) {
             task.singleton.inherit(stored.singleton);
             if let (Some(container), Some(stored)) = (&mut task.container, stored.container) {
                 inherit_container(container, stored);
             }
         }
+
         if let (Some(endpoint), Some(stored)) = (&mut self.endpoint_spec, stored.endpoint_spec) {
             inherit_endpoint(endpoint, stored);
         }
@@ -37,8 +40,9 @@ impl ServiceSpec {
 }
 
 fn inherit_addresses(network: &mut NetworkAttachmentConfig, stored: &ServiceSpec) {
-    let current = stored.task_template.iter().flat_map(|task| &task.networks);
-    if let Some(stored) = current.chain(&stored.networks).find(|n| n.target == network.target) {
+    let in_template = stored.task_template.iter().flat_map(|task| &task.networks);
+    let mut attachments = in_template.chain(&stored.networks);
+    if let Some(stored) = attachments.find(|stored| stored.target == network.target) {
         network.ipv4_address.inherit(stored.ipv4_address.clone());
         network.ipv6_address.inherit(stored.ipv6_address.clone());
         network.interface.inherit(stored.interface.clone());
@@ -56,6 +60,7 @@ fn inherit_container(container: &mut ContainerSpec, stored: ContainerSpec) {
     container.cgroup.inherit(stored.cgroup);
     container.pull_policy.inherit(stored.pull_policy);
     container.ipc_mode.inherit(stored.ipc_mode);
+
     // Clients send the AppArmor mode back, but drop the profile name.
     if let Some(stored) = stored.privileges.and_then(|privileges| privileges.apparmor)
         && let Some(apparmor) = container.privileges.as_mut().and_then(|p| p.apparmor.as_mut())
@@ -70,22 +75,31 @@ fn inherit_endpoint(endpoint: &mut EndpointSpec, mut stored: EndpointSpec) {
         endpoint.lb_policy.inherit(stored.lb_policy);
         endpoint.idle_timeout.inherit(stored.idle_timeout);
     }
-    let key = |port: &PortConfig| {
-        let is_host_mode = port.publish_mode.eq_ignore_ascii_case("host");
-        (port.protocol, port.target_port, port.published_port, is_host_mode)
-    };
-    // Ports may differ only in their host IP, so match each stored port at most once, starting with explicit host IPs.
+
+    // Two ports may differ only in their host IP. If the client names the IP of one and omits that
+    // of the other, the second could take the stored port of the first. So ports with an explicit
+    // IP choose first, and each stored port is used once.
     let mut ports: Vec<&mut PortConfig> = endpoint.ports.iter_mut().collect();
     ports.sort_by_key(|port| port.host_ip.0.is_none());
     for port in ports {
-        let is_same = |stored: &PortConfig| {
-            let stored_ip = stored.host_ip.0.as_deref().unwrap_or_default();
-            key(stored) == key(port) && port.host_ip.0.as_deref().is_none_or(|ip| ip == stored_ip)
-        };
-        if let Some(index) = stored.ports.iter().position(is_same) {
+        if let Some(index) = stored.ports.iter().position(|stored| is_same_port(port, stored)) {
             let stored = stored.ports.remove(index);
             port.host_ip.inherit(stored.host_ip);
             port.proxy.inherit(stored.proxy);
         }
     }
+}
+
+/// Returns whether a requested port corresponds to a stored one. An omitted host IP matches any.
+fn is_same_port(requested: &PortConfig, stored: &PortConfig) -> bool {
+    let stored_ip = stored.host_ip.0.as_deref().unwrap_or_default();
+    requested.protocol == stored.protocol
+        && requested.target_port == stored.target_port
+        && requested.published_port == stored.published_port
+        && is_host_mode(requested) == is_host_mode(stored)
+        && requested.host_ip.0.as_deref().is_none_or(|ip| ip == stored_ip)
+}
+
+fn is_host_mode(port: &PortConfig) -> bool {
+    port.publish_mode.eq_ignore_ascii_case("host")
 }

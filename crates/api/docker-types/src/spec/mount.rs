@@ -68,7 +68,6 @@ impl Mirror for Mount {
     type Api = api::Mount;
 
     fn from_api(api: &api::Mount) -> Self {
-        let split = |option: &String| option.splitn(2, '=').map(str::to_owned).collect();
         let mount = api.clone();
         Self {
             r#type: api.r#type().name().into(),
@@ -94,7 +93,7 @@ impl Mirror for Mount {
             tmpfs_options: TmpfsOptions {
                 size_bytes: mount.tmpfs_size_bytes,
                 mode: mount.tmpfs_mode,
-                options: mount.tmpfs_options.iter().map(split).collect(),
+                options: mount.tmpfs_options.iter().map(|option| split_option(option)).collect(),
             },
             image_options: ImageOptions { subpath: mount.image_subpath },
             ..Self::default()
@@ -112,8 +111,11 @@ impl Mirror for Mount {
                 .find(|kind| kind.name() == name)
                 .ok_or_else(|| DecodeError::Invalid(format!("invalid MountType: \"{name}\"")))?,
         };
+
+        // The consistency has no effect, so it is only validated.
         let consistencies = ["default", "consistent", "cached", "delegated"].map(|name| (name, ()));
         choose("mount Consistency", &self.consistency, &consistencies)?;
+
         Ok(api::Mount {
             r#type: kind.into(),
             source: self.source,
@@ -135,4 +137,9 @@ impl Mirror for Mount {
             tmpfs_options: self.tmpfs_options.options.iter().map(|parts| parts.join("=")).collect(),
         })
     }
+}
+
+/// Splits `key=value` into two parts. A flag has one part.
+fn split_option(option: &str) -> Vec<String> {
+    option.splitn(2, '=').map(str::to_owned).collect()
 }

@@ -81,9 +81,9 @@ impl Mirror for Seccomp {
     }
 
     fn into_api(self) -> Result<Self::Api> {
-        let invalid =
-            |_| DecodeError::Invalid(format!("invalid {PATH}.Seccomp.Profile: expected JSON"));
-        let profile = String::from_utf8(self.profile.0).map_err(invalid)?;
+        let profile = String::from_utf8(self.profile.0).map_err(|_| {
+            DecodeError::Invalid(format!("invalid {PATH}.Seccomp.Profile: expected JSON"))
+        })?;
         Ok(api::SeccompOptions { mode: self.mode.into_api()?, profile })
     }
 }

@@ -154,15 +154,15 @@ impl Mirror for GenericResources {
     }
 
     fn into_api(self) -> Result<Self::Api> {
-        let convert = |entry: GenericResource| match entry.named {
-            Some(NamedResource { kind, value }) => {
-                api::GenericResource { kind, names: vec![value], count: 0 }
-            }
-            None => {
+        let mut resources = Vec::new();
+        for entry in self.0 {
+            if let Some(NamedResource { kind, value }) = entry.named {
+                resources.push(api::GenericResource { kind, names: vec![value], count: 0 });
+            } else {
                 let DiscreteResource { kind, value } = entry.discrete.unwrap_or_default();
-                api::GenericResource { kind, names: Vec::new(), count: value }
+                resources.push(api::GenericResource { kind, names: Vec::new(), count: value });
             }
-        };
-        Ok(self.0.into_iter().map(convert).collect())
+        }
+        Ok(resources)
     }
 }

@@ -39,8 +39,9 @@ impl DecodeError {
         if let Self::Type { path, .. } | Self::Choice { path, .. } | Self::Unsupported(path) =
             &mut self
         {
-            let is_joined = parent.is_empty() || path.is_empty() || path.starts_with('[');
-            *path = format!("{parent}{}{path}", if is_joined { "" } else { "." });
+            let needs_dot = !parent.is_empty() && !path.is_empty() && !path.starts_with('[');
+            let separator = if needs_dot { "." } else { "" };
+            *path = format!("{parent}{separator}{path}");
         }
         self
     }
@@ -52,7 +53,9 @@ impl de::Error for DecodeError {
     }
 
     fn invalid_value(actual: Unexpected<'_>, expected: &dyn Expected) -> Self {
-        let (path, expected) = (String::new(), expected.to_string());
+        // The enclosing values add the path as the error propagates.
+        let path = String::new();
+        let expected = expected.to_string();
         match actual {
             Unexpected::Str(text) => Self::Choice { path, text: text.to_owned(), expected },
             actual => Self::Type { path, expected, actual: actual.to_string() },
@@ -65,6 +68,7 @@ pub fn decode<T: DeserializeOwned>(value: Value) -> Result<T> {
     T::deserialize(Decoder(value))
 }
 
+/// Deserializer that applies the rules of this module to a JSON value.
 struct Decoder(Value);
 
 impl Decoder {
@@ -82,14 +86,18 @@ impl Decoder {
     }
 
     fn check_integer(&self, min: i128, max: i128) -> Result<()> {
-        let expected = || format!("an integer from {min} to {max}");
+        if let Value::Number(number) = &self.0
+            && number.as_i128().is_some_and(|number| (min..=max).contains(&number))
+        {
+            return Ok(());
+        }
+
+        let expected = format!("an integer from {min} to {max}");
         match &self.0 {
-            Value::Number(n) if n.as_i128().is_some_and(|n| (min..=max).contains(&n)) => Ok(()),
-            Value::Number(n) => {
-                let actual = n.to_string();
-                Err(DecodeError::Type { path: String::new(), expected: expected(), actual })
+            Value::Number(number) => {
+                Err(DecodeError::Type { path: String::new(), expected, actual: number.to_string() })
             }
-            _ => Err(self.mismatch(&expected())),
+            _ => Err(self.mismatch(&expected)),
         }
     }
 
@@ -164,11 +172,17 @@ impl<'de> Deserializer<'de> for Decoder {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        let to_field = |(key, value): (String, Value)| {
-            let field = fields.iter().find(|field| field.eq_ignore_ascii_case(&key))?;
-            (!value.is_null()).then(|| ((*field).to_owned(), value))
-        };
-        let known: BTreeMap<String, Value> = self.into_entries()?.filter_map(to_field).collect();
+        // Serde matches keys exactly, so each key is replaced by the spelling of its field.
+        let mut known = BTreeMap::new();
+        for (key, value) in self.into_entries()? {
+            let field = fields.iter().find(|field| field.eq_ignore_ascii_case(&key));
+            if let Some(field) = field
+                && !value.is_null()
+            {
+                known.insert((*field).to_owned(), value);
+            }
+        }
+
         visitor.visit_map(Entries { remaining: known.into_iter(), current: Default::default() })
     }
 
@@ -203,6 +217,7 @@ impl<'de> Deserializer<'de> for Decoder {
     }
 }
 
+/// The elements of a list, with the indices for error paths.
 struct Items(std::iter::Enumerate<std::vec::IntoIter<Value>>);
 
 impl<'de> de::SeqAccess<'de> for Items {
@@ -215,8 +230,10 @@ impl<'de> de::SeqAccess<'de> for Items {
     }
 }
 
+/// The entries of an object.
 struct Entries<I> {
     remaining: I,
+    /// The entry whose key has been read and whose value is read next.
     current: (String, Value),
 }
 

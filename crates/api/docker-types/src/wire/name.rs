@@ -50,11 +50,15 @@ pub fn choose<T: Copy>(path: &str, text: &str, choices: &[(&str, T)]) -> Result<
 }
 
 fn find<T: Copy, E: Error>(text: &str, choices: &[(&str, T)]) -> Result<T, E> {
-    let found = choices.iter().find(|(name, _)| text.is_empty() || text.eq_ignore_ascii_case(name));
-    found.map(|(_, value)| *value).ok_or_else(|| {
-        let names = choices.iter().map(|(name, _)| *name).filter(|name| !name.is_empty());
-        E::invalid_value(Unexpected::Str(text), &names.collect::<Vec<_>>().join(" or ").as_str())
-    })
+    for (name, value) in choices {
+        if text.is_empty() || text.eq_ignore_ascii_case(name) {
+            return Ok(*value);
+        }
+    }
+
+    let names: Vec<&str> =
+        choices.iter().map(|(name, _)| *name).filter(|name| !name.is_empty()).collect();
+    Err(E::invalid_value(Unexpected::Str(text), &names.join(" or ").as_str()))
 }
 
 /// Implements [`Named`] for enums. `as function` also defines a public function that returns the name of a value.

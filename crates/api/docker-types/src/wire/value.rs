@@ -52,7 +52,10 @@ impl<T: Mirror + Default + PartialEq> Mirror for ZeroIsUnset<T> {
     }
 
     fn into_api(self) -> Result<Self::Api> {
-        (!is_zero(&self.0)).then_some(self.0).into_api()
+        if is_zero(&self.0) {
+            return Ok(None);
+        }
+        self.0.into_api().map(Some)
     }
 }
 
@@ -112,12 +115,16 @@ impl Serialize for Base64 {
 impl<'de> Deserialize<'de> for Base64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        STANDARD.decode(&text).map(Self).map_err(|_| {
-            let is_illegal = |byte: u8| !byte.is_ascii_alphanumeric() && !b"+/=".contains(&byte);
-            let offset = text.bytes().position(is_illegal).unwrap_or(text.len());
-            let actual = format!("illegal base64 data at input byte {offset}");
-            D::Error::invalid_value(Unexpected::Other(&actual), &"valid base64")
-        })
+        if let Ok(bytes) = STANDARD.decode(&text) {
+            return Ok(Self(bytes));
+        }
+
+        let offset = text
+            .bytes()
+            .position(|byte| !byte.is_ascii_alphanumeric() && !b"+/=".contains(&byte))
+            .unwrap_or(text.len());
+        let actual = format!("illegal base64 data at input byte {offset}");
+        Err(D::Error::invalid_value(Unexpected::Other(&actual), &"valid base64"))
     }
 }
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::*;
 use crate::lines;
 
-fn parse_line(text: &str) -> Result<Instruction, String> {
+fn parse_line(text: &str) -> Result<Instruction> {
     instruction(&lines::parse(text).unwrap().lines[0], '\\')
 }
 
@@ -26,8 +26,8 @@ fn parses_both_env_and_label_forms() {
     assert_eq!(parse_line("ENV a b c  d"), Ok(env));
     let label = Instruction::Label(vec![pair("a", "1"), pair("\"b c\"", "'d e'")]);
     assert_eq!(parse_line("LABEL a=1 \"b c\"='d e'"), Ok(label));
-    assert!(parse_line("ENV a=1 b").unwrap_err().contains("find ="));
-    assert!(parse_line("ENV a").unwrap_err().contains("two arguments"));
+    assert!(parse_line("ENV a=1 b").unwrap_err().to_string().contains("find ="));
+    assert!(parse_line("ENV a").unwrap_err().to_string().contains("two arguments"));
 }
 
 #[test]
@@ -45,9 +45,14 @@ fn parses_copy_sources_target_and_flags() {
         panic!("expected ADD")
     };
     assert!(add.keep_git_dir && parse_line("COPY --keep-git-dir a b").is_err());
-    assert!(parse_line("COPY a").unwrap_err().contains("at least two"));
-    assert!(parse_line("COPY --chekcsum=1 a b").unwrap_err().contains("--chekcsum"));
-    assert!(parse_line("COPY --from=$x a b").unwrap_err().contains("not supported for --from"));
+    assert!(parse_line("COPY a").unwrap_err().to_string().contains("at least two"));
+    assert!(parse_line("COPY --chekcsum=1 a b").unwrap_err().to_string().contains("--chekcsum"));
+    assert!(
+        parse_line("COPY --from=$x a b")
+            .unwrap_err()
+            .to_string()
+            .contains("not supported for --from")
+    );
 }
 
 #[test]
@@ -60,7 +65,9 @@ fn parses_healthcheck_durations_and_command() {
     assert_eq!((check.timeout, check.retries), (Some(Duration::from_millis(500)), Some(2)));
     assert_eq!(check.command, Command::Shell("curl x".into()));
     assert_eq!(parse_line("HEALTHCHECK NONE"), Ok(Instruction::Healthcheck(None)));
-    assert!(parse_line("HEALTHCHECK --interval=5 CMD x").unwrap_err().contains("1m30s"));
+    assert!(
+        parse_line("HEALTHCHECK --interval=5 CMD x").unwrap_err().to_string().contains("1m30s")
+    );
 }
 
 #[test]
@@ -71,7 +78,7 @@ fn parses_run_mounts_and_heredocs() {
     assert_eq!(run.command, Command::Shell("a".into()));
     let Ok(Instruction::Run(run)) = parse_line("RUN <<E\na\nE") else { panic!("expected RUN") };
     assert_eq!(run.heredocs[0].content, "a\n");
-    assert!(parse_line("RUN --device=x a").unwrap_err().contains("--device"));
+    assert!(parse_line("RUN --device=x a").unwrap_err().to_string().contains("--device"));
 }
 
 #[test]
@@ -87,7 +94,7 @@ fn rejects_invalid_instructions() {
         ("CMD [\"a\", 1]", "only strings, not 1"),
         ("COPY --chown=1 --chown=2 a b", "duplicate flag: --chown"),
     ] {
-        let error = parse_line(text).unwrap_err();
+        let error = parse_line(text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }

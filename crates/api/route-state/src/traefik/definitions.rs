@@ -8,12 +8,47 @@ use swarm_api::stack::stack_of;
 
 use super::labels::{Labels, Name, Options};
 
+/// The reason that a name does not identify a middleware.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum LookupError {
+    #[error(
+        "middleware {name} is not defined: add labels for traefik.http.middlewares.{name} to a \
+         service of this stack or of an admin"
+    )]
+    Undefined { name: String },
+    #[error("services {first} and {second} define middleware {name} differently")]
+    Ambiguous { name: String, first: String, second: String },
+}
+
+/// Where a definition is, as seen from the service that uses it. Earlier variants take precedence.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Origin {
+    SameService,
+    SameStack,
+    AdminService,
+}
+
 /// A middleware and the service whose labels define it.
 pub struct Definition<'a> {
     pub service: &'a Service,
     pub options: Options<'a>,
     /// Stack of the service. Each lookup compares it for all definitions of a name.
     stack: &'a str,
+}
+
+impl Definition<'_> {
+    /// Returns `None` if the definition is not visible to `user`.
+    fn origin(&self, user: &Service, user_stack: &str) -> Option<Origin> {
+        if self.service.id == user.id {
+            Some(Origin::SameService)
+        } else if self.stack == user_stack {
+            Some(Origin::SameStack)
+        } else if self.service.dns_scope.is_none() {
+            Some(Origin::AdminService)
+        } else {
+            None
+        }
+    }
 }
 
 /// The middleware that the labels of all services define.
@@ -39,34 +74,26 @@ impl<'a> Definitions<'a> {
     }
 
     /// Looks up `name` in the labels of `user`, of its stack, and of the services that only admins have defined, in this order.
-    pub(super) fn find(&self, user: &Service, name: &Name) -> Result<&Definition<'a>, String> {
+    pub(super) fn find(&self, user: &Service, name: &Name) -> Result<&Definition<'a>, LookupError> {
         let user_stack = stack_of(user);
-        let distance = |definition: &Definition<'a>| {
-            if definition.service.id == user.id {
-                Some(0)
-            } else if definition.stack == user_stack {
-                Some(1)
-            } else {
-                definition.service.dns_scope.is_none().then_some(2)
-            }
-        };
         let all = self.0.get(name).map(Vec::as_slice).unwrap_or_default();
-        let least = all.iter().filter_map(distance).min();
-        let mut nearest = all.iter().filter(|d| least.is_some() && distance(d) == least);
-        let name = &name.name;
-        let first = nearest.next().ok_or_else(|| {
-            format!(
-                "middleware {name} is not defined: add labels for traefik.http.middlewares.{name} \
-                 to a service of this stack or of an admin"
-            )
-        })?;
-        match nearest.find(|other| !other.options.is_equivalent(&first.options)) {
-            None => Ok(first),
-            Some(other) => Err(format!(
-                "services {} and {} define middleware {name} differently",
-                first.service.spec_name(),
-                other.service.spec_name()
-            )),
+        let visible = all
+            .iter()
+            .filter_map(|definition| Some((definition.origin(user, user_stack)?, definition)));
+        let Some((origin, first)) = visible.clone().min_by(|(a, _), (b, _)| a.cmp(b)) else {
+            return Err(LookupError::Undefined { name: name.name.clone() });
+        };
+
+        // Several services may define a middleware, as long as those with the same origin agree.
+        for (other_origin, other) in visible {
+            if other_origin == origin && !other.options.is_equivalent(&first.options) {
+                return Err(LookupError::Ambiguous {
+                    name: name.name.clone(),
+                    first: first.service.spec_name().to_owned(),
+                    second: other.service.spec_name().to_owned(),
+                });
+            }
         }
+        Ok(first)
     }
 }

@@ -53,6 +53,7 @@ impl EntryPoints {
             let address = options.text("address").unwrap_or_default().trim_end_matches("/tcp");
             let port = address.rsplit(':').next().and_then(|port| port.parse::<u32>().ok());
             let [http, https] = targets.map(|target| target.is_some() && target == port);
+
             let mut tls = options.take_group("http.tls");
             let entry_point = EntryPoint {
                 ports: Ports { http, https },
@@ -64,6 +65,8 @@ impl EntryPoints {
             };
             entry_points.insert(name, entry_point);
         }
+
+        // Without entry points, Traefik listens on port 80.
         if entry_points.is_empty() {
             let mut default = Options::default();
             default.insert("http.address".into(), Label { key: "", value: ":80" });
@@ -79,30 +82,40 @@ impl EntryPoints {
 
     /// Returns where Traefik serves a router.
     pub fn bind(&self, selection: &Selection, warnings: &mut Vec<String>) -> Vec<Binding<'_>> {
-        let has_defaults = self.0.values().any(|point| point.is_default);
-        let is_default =
-            |point: &&EntryPoint| selection.names.is_empty() && (point.is_default || !has_defaults);
-        let mut selected: Vec<&EntryPoint> = self.0.values().filter(is_default).collect();
+        let mut selected: Vec<&EntryPoint> = Vec::new();
+        if selection.names.is_empty() {
+            // Unless some entry points are marked as defaults, all of them are.
+            let has_defaults = self.0.values().any(|point| point.is_default);
+            selected.extend(self.0.values().filter(|point| point.is_default || !has_defaults));
+        }
         for name in &selection.names {
-            match self.0.get(&name.to_ascii_lowercase()).filter(|p| p.ports != Ports::NONE) {
+            match self.0.get(&name.to_ascii_lowercase()).filter(|point| point.ports != Ports::NONE)
+            {
                 Some(point) => selected.push(point),
                 None => warnings.push(format!("entry point {name} is not on port 80 or 443")),
             }
         }
+
+        // Entry points with the same settings share a binding.
         let mut bindings: Vec<Binding<'_>> = Vec::new();
         for point in selected.into_iter().filter(|point| !point.redirects) {
             let has_tls = selection.has_tls || point.has_tls;
             let ports =
                 Ports { http: point.ports.http && !has_tls, https: point.ports.https && has_tls };
-            let (middlewares, has_tls_options) = (&point.middlewares[..], point.has_tls_options);
-            let is_same = |other: &&mut Binding<'_>| {
-                other.middlewares == middlewares && other.has_tls_options == has_tls_options
-            };
-            if let Some(other) = bindings.iter_mut().find(is_same) {
+            let same_settings = bindings.iter_mut().find(|other| {
+                other.middlewares == point.middlewares
+                    && other.has_tls_options == point.has_tls_options
+            });
+
+            if let Some(other) = same_settings {
                 other.ports = other.ports.union(ports);
             } else if ports != Ports::NONE {
-                let possible_ports = Ports::NONE;
-                bindings.push(Binding { ports, possible_ports, middlewares, has_tls_options });
+                bindings.push(Binding {
+                    ports,
+                    possible_ports: Ports::NONE,
+                    middlewares: &point.middlewares,
+                    has_tls_options: point.has_tls_options,
+                });
             }
         }
         bindings
@@ -114,13 +127,15 @@ pub fn bind_by_name(selection: &Selection, warnings: &mut Vec<String>) -> Bindin
     let mut named = if selection.names.is_empty() { Ports::BOTH } else { Ports::NONE };
     for name in &selection.names {
         let key = name.to_ascii_lowercase().replace(['-', '_'], "");
-        let [http, https] = [&HTTP_NAMES[..], &HTTPS_NAMES[..]].map(|n| n.contains(&key.as_str()));
+        let http = HTTP_NAMES.contains(&key.as_str());
+        let https = HTTPS_NAMES.contains(&key.as_str());
         named = named.union(Ports { http, https });
         if !http && !https {
             let expected = "expected web, websecure, http or https";
             warnings.push(format!("entry point {name} is not supported: {expected}"));
         }
     }
+
     let http = named.http && !selection.has_tls;
     let ports = Ports { http, https: named.https && !http };
     // An entry point may enable TLS for all its routers, and one with another name may be public.

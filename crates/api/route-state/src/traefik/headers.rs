@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::labels::Options;
+use super::labels::{LabelError, Options};
 
 /// Boolean options, with their header and its value.
 const FLAGS: [(&str, &str, &str); 3] = [
@@ -23,7 +23,7 @@ const VALUES: [(&str, &str); 8] = [
 ];
 
 /// Reads the security options and returns their headers.
-pub fn security_headers(options: &mut Options<'_>) -> Result<BTreeMap<String, String>, String> {
+pub fn security_headers(options: &mut Options<'_>) -> Result<BTreeMap<String, String>, LabelError> {
     let mut headers = BTreeMap::new();
     for (option, name, value) in FLAGS {
         if options.flag(option)? {
@@ -35,10 +35,12 @@ pub fn security_headers(options: &mut Options<'_>) -> Result<BTreeMap<String, St
             headers.insert(name.to_owned(), single_line(value));
         }
     }
+
     let subdomains = if options.flag("stsincludesubdomains")? { "; includeSubDomains" } else { "" };
     let preload = if options.flag("stspreload")? { "; preload" } else { "" };
     // The header is always sent. Browsers ignore it without TLS.
     options.flag("forcestsheader")?;
+
     if let Some(seconds) = options.number::<u64>("stsseconds")?.filter(|seconds| *seconds > 0) {
         let value = format!("max-age={seconds}{subdomains}{preload}");
         headers.insert("strict-transport-security".to_owned(), value);

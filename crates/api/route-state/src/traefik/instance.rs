@@ -1,6 +1,8 @@
 //! The service that runs Traefik itself. Its static configuration decides which services are exposed, and how.
 
-use swarm_api::{ContainerSpec, EndpointSpec, HttpSettings, PortConfig, Protocol, Service};
+use swarm_api::{
+    ContainerSpec, EndpointSpec, HttpSettings, PortConfig, Protocol, Service, ServiceSpec,
+};
 
 use super::entry_points::EntryPoints;
 use super::labels::{Label, Options};
@@ -22,6 +24,15 @@ pub struct Instance<'a> {
     replaced_ports: Vec<u32>,
 }
 
+/// The reason that the Traefik service `instance` ignores the labels of a service.
+#[derive(Debug, thiserror::Error)]
+pub enum Exclusion {
+    #[error("service {instance} requires the label {key}={value}")]
+    MissingLabel { instance: String, key: String, value: String },
+    #[error("the provider constraints of service {instance} are not a single Label")]
+    UnsupportedConstraints { instance: String },
+}
+
 impl<'a> Instance<'a> {
     /// Returns the first instance by name.
     pub fn find(services: &[&'a Service], settings: &HttpSettings) -> Option<Self> {
@@ -31,14 +42,17 @@ impl<'a> Instance<'a> {
 
     /// Returns `None` if `service` is not an instance.
     pub fn of(service: &'a Service, settings: &HttpSettings) -> Option<Self> {
-        let spec = service.spec.as_ref().filter(|_| service.dns_scope.is_none())?;
-        let target = |published: u32| {
-            let is_match = |p: &&PortConfig| p.published == published && is_tcp(p);
-            spec.ports().iter().find(is_match).map(|port| port.target)
-        };
+        // Operators cannot configure the routes of other services.
+        if service.dns_scope.is_some() {
+            return None;
+        }
+        let spec = service.spec.as_ref()?;
+
         // During a trial, the ingress uses other ports and Traefik keeps the standard ones.
-        let mut pairs = [STANDARD_PORTS, settings.ports()].into_iter();
-        let ports = pairs.find(|pair| pair.iter().any(|port| target(*port).is_some()))?;
+        let ports = [STANDARD_PORTS, settings.ports()]
+            .into_iter()
+            .find(|pair| pair.iter().any(|&port| target_port(spec, port).is_some()))?;
+
         let container = spec.container()?;
         let mut options = read_options(container);
         let mut provider = options.take_group("providers.swarm");
@@ -49,33 +63,48 @@ impl<'a> Instance<'a> {
         if provider.is_empty() && !is_official_image(&container.image) {
             return None;
         }
-        let is_known = !provider.is_empty()
+
+        let is_config_known = !provider.is_empty()
             && options.text("configfile").is_none()
             && !has_config_file(container);
         let is_opt_in = provider.text("exposedbydefault").is_some_and(|value| value != "true");
-        let is_replaced = |port: &u32| target(*port).is_some() && settings.ports().contains(port);
+        let targets = ports.map(|port| target_port(spec, port));
+        let entry_points =
+            is_config_known.then(|| EntryPoints::new(options.take_group("entrypoints"), targets));
+
+        let replaced_ports = ports
+            .into_iter()
+            .filter(|port| target_port(spec, *port).is_some() && settings.ports().contains(port))
+            .collect();
         Some(Self {
             service,
-            entry_points: is_known
-                .then(|| EntryPoints::new(options.take_group("entrypoints"), ports.map(target))),
-            exposes_by_default: is_known && !is_opt_in,
+            entry_points,
+            exposes_by_default: is_config_known && !is_opt_in,
             constraints: provider.text("constraints").unwrap_or_default(),
-            replaced_ports: ports.into_iter().filter(is_replaced).collect(),
+            replaced_ports,
         })
     }
 
     /// Returns why the instance ignores the labels of `service`, if it does.
-    pub fn exclusion(&self, service: &Service) -> Option<String> {
-        let name = self.service.spec_name();
+    pub fn exclusion(&self, service: &Service) -> Option<Exclusion> {
+        let instance = self.service.spec_name();
         let labels = &service.spec.as_ref()?.annotations.as_ref()?.labels;
+
+        // The only supported constraint is Label(`key`, `value`).
         let parts: Vec<&str> = self.constraints.split(['`', '"']).map(str::trim).collect();
         match parts[..] {
             [""] => None,
             ["Label(", key, ",", value, ")"] => {
-                let is_selected = labels.get(key).is_some_and(|actual| actual == value);
-                (!is_selected).then(|| format!("service {name} requires the label {key}={value}"))
+                if labels.get(key).is_some_and(|actual| actual == value) {
+                    return None;
+                }
+                Some(Exclusion::MissingLabel {
+                    instance: instance.to_owned(),
+                    key: key.to_owned(),
+                    value: value.to_owned(),
+                })
             }
-            _ => Some(format!("the provider constraints of service {name} are not a single Label")),
+            _ => Some(Exclusion::UnsupportedConstraints { instance: instance.to_owned() }),
         }
     }
 
@@ -94,18 +123,26 @@ impl<'a> Instance<'a> {
     }
 
     /// Returns the warnings for the service of the instance.
-    pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let ports: Vec<String> = self.replaced_ports.iter().map(u32::to_string).collect();
-        let replaced = (!ports.is_empty()).then(|| {
-            format!("the HTTP ingress replaces Traefik on port {}", ports.join(" and port "))
-        });
-        let unknown = self.entry_points.is_none().then(|| {
-            "Traefik's configuration file is not read: middleware of entry points and provider \
-             constraints in it do not apply"
-                .to_owned()
-        });
-        replaced.into_iter().chain(unknown)
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !self.replaced_ports.is_empty() {
+            let ports: Vec<String> = self.replaced_ports.iter().map(u32::to_string).collect();
+            let ports = ports.join(" and port ");
+            warnings.push(format!("the HTTP ingress replaces Traefik on port {ports}"));
+        }
+        if self.entry_points.is_none() {
+            let warning = "Traefik's configuration file is not read: middleware of entry points \
+                           and provider constraints in it do not apply";
+            warnings.push(warning.to_owned());
+        }
+        warnings
     }
+}
+
+/// Returns the container port behind a published TCP port.
+fn target_port(spec: &ServiceSpec, published: u32) -> Option<u32> {
+    let port = spec.ports().iter().find(|port| port.published == published && is_tcp(port))?;
+    Some(port.target)
 }
 
 fn is_tcp(port: &PortConfig) -> bool {
@@ -119,9 +156,11 @@ fn is_official_image(image: &str) -> bool {
 
 fn has_config_file(container: &ContainerSpec) -> bool {
     let configs = container.configs.iter().filter_map(|config| config.file.as_ref());
-    let files = configs.chain(container.secrets.iter().filter_map(|secret| secret.file.as_ref()));
+    let secrets = container.secrets.iter().filter_map(|secret| secret.file.as_ref());
+    let files = configs.chain(secrets).map(|file| file.name.as_str());
     let mounts = container.mounts.iter().map(|mount| mount.target.trim_end_matches('/'));
-    files.map(|file| file.name.as_str()).chain(mounts).any(|path| {
+
+    files.chain(mounts).any(|path| {
         let name = path.strip_prefix("/etc/traefik/").or_else(|| path.strip_prefix('/'));
         path == "/etc/traefik" || CONFIG_FILES.contains(&name.unwrap_or(path))
     })
@@ -133,11 +172,14 @@ fn read_options(container: &ContainerSpec) -> Options<'_> {
     let mut options = Options::default();
     while let Some(word) = words.next() {
         let Some(flag) = word.strip_prefix("--") else { continue };
-        let (key, value) = flag.split_once('=').unwrap_or_else(|| {
-            (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true"))
-        });
+        // A flag has the form `--key=value`, `--key value` or `--key`.
+        let (key, value) = match flag.split_once('=') {
+            Some(pair) => pair,
+            None => (flag, words.next_if(|next| !next.starts_with('-')).unwrap_or("true")),
+        };
         options.insert(key.to_ascii_lowercase(), Label { key, value });
     }
+
     if options.is_empty() {
         for (key, value) in container.env.iter().filter_map(|entry| entry.split_once('=')) {
             if let Some(option) = key.strip_prefix("TRAEFIK_") {

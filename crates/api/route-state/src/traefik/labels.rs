@@ -9,6 +9,15 @@ use swarm_api::Service;
 const OBSOLETE_KEYS: [&str; 5] =
     ["constraint-label", "docker.lbswarm", "docker.network", "swarm.lbswarm", "swarm.network"];
 
+/// A label that cannot be translated. It omits the value, which may be confidential.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LabelError {
+    #[error("label {key} is not supported")]
+    Unsupported { key: String },
+    #[error("label {key} must be {expected}")]
+    InvalidValue { key: String, expected: &'static str },
+}
+
 /// Namespace of routers, services and middleware.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
@@ -92,6 +101,7 @@ impl<'a> Labels<'a> {
         }
     }
 
+    /// Adds a label whose key is `PROTOCOL.GROUP.NAME.OPTION`. Returns `None` for any other key.
     fn add_option(&mut self, key: &str, label: Label<'a>) -> Option<()> {
         let mut parts = key.splitn(4, '.');
         let protocol = match parts.next()? {
@@ -105,6 +115,7 @@ impl<'a> Labels<'a> {
             "middlewares" => &mut self.middlewares,
             _ => return None,
         };
+
         let name = Name { protocol, name: parts.next()?.to_owned() };
         let option = parts.next()?.to_owned();
         group.entry(name).or_default().insert(option, label);
@@ -141,20 +152,25 @@ impl<'a> Options<'a> {
     pub fn take_group(&mut self, prefix: &str) -> Self {
         let mut group = BTreeMap::new();
         self.0.retain(|option, label| {
-            let rest = option.strip_prefix(prefix);
-            let rest =
-                rest.and_then(|rest| rest.strip_prefix('.').or(rest.is_empty().then_some("")));
-            group.extend(rest.map(|rest| (rest.to_owned(), *label)));
-            rest.is_none()
+            let rest = match option.strip_prefix(prefix) {
+                Some("") => "",
+                Some(rest) if rest.starts_with('.') => &rest[1..],
+                _ => return true,
+            };
+            group.insert(rest.to_owned(), *label);
+            false
         });
         Self(group)
     }
 
     /// Returns whether a group such as `tls` is enabled, by its own label or by any option.
-    pub fn is_enabled(&mut self) -> Result<bool, String> {
+    pub fn is_enabled(&mut self) -> Result<bool, LabelError> {
         match self.0.get("").map(|label| label.value) {
             None => Ok(!self.0.is_empty()),
-            Some("") => Ok(self.text("").is_some()),
+            Some("") => {
+                self.0.remove("");
+                Ok(true)
+            }
             Some(_) => self.flag(""),
         }
     }
@@ -169,23 +185,25 @@ impl<'a> Options<'a> {
         items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
-    pub fn flag(&mut self, option: &str) -> Result<bool, String> {
+    pub fn flag(&mut self, option: &str) -> Result<bool, LabelError> {
         Ok(self.parse(option, "true or false", parse_bool)?.unwrap_or(false))
     }
 
-    pub fn number<T: FromStr>(&mut self, option: &str) -> Result<Option<T>, String> {
+    pub fn number<T: FromStr>(&mut self, option: &str) -> Result<Option<T>, LabelError> {
         self.parse(option, "an integer within the allowed range", |text| text.parse().ok())
     }
 
     pub fn parse<T>(
         &mut self,
         option: &str,
-        expected: &str,
+        expected: &'static str,
         parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, LabelError> {
         let Some(label) = self.0.remove(option) else { return Ok(None) };
-        let value = parse(label.value);
-        value.map(Some).ok_or_else(|| format!("label {} must be {expected}", label.key))
+        match parse(label.value) {
+            Some(value) => Ok(Some(value)),
+            None => Err(LabelError::InvalidValue { key: label.key.to_owned(), expected }),
+        }
     }
 
     /// Removes `option` if it is true, for options that ask for what the proxy always does.
@@ -202,18 +220,20 @@ impl<'a> Options<'a> {
 
     /// Returns a warning for each remaining option.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.0.values().map(|label| unsupported(label.key))
+        self.0.values().map(|label| unsupported(label.key).to_string())
     }
 
     /// Fails if an option remains. For groups in which ignoring an option could allow more requests.
-    pub fn expect_empty(&self) -> Result<(), String> {
-        self.warnings().next().map_or(Ok(()), Err)
+    pub fn expect_empty(&self) -> Result<(), LabelError> {
+        match self.0.values().next() {
+            Some(label) => Err(unsupported(label.key)),
+            None => Ok(()),
+        }
     }
 }
 
-/// Returns the warning for an unsupported label. It omits the value, which may be confidential.
-pub fn unsupported(key: &str) -> String {
-    format!("label {key} is not supported")
+pub fn unsupported(key: &str) -> LabelError {
+    LabelError::Unsupported { key: key.to_owned() }
 }
 
 /// Parses a Boolean like Go's `strconv.ParseBool`.

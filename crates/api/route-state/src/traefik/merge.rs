@@ -5,10 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::route::MAX_ROUTES_PER_SERVICE;
 use swarm_api::{BackendProtocol, HttpRoute, RouteScheme};
-use swarm_spec::route::{self, RouteIndex, host_matches};
+use swarm_spec::route::{self, RouteError, RouteIndex, host_matches};
 
 /// Maximum number of candidates, which bounds the quadratic work of merging.
 const MAX_CANDIDATES: usize = 4 * MAX_ROUTES_PER_SERVICE;
+
+/// The reason that the routers of a service cannot be combined.
+#[derive(Debug, thiserror::Error)]
+pub enum MergeError {
+    #[error("they expand to more than {MAX_ROUTES_PER_SERVICE} routes")]
+    TooManyRoutes,
+    #[error(transparent)]
+    Invalid(#[from] RouteError),
+}
 
 /// The listeners on which a route is served.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,25 +50,28 @@ pub struct Candidate {
 pub fn merge(
     mut candidates: Vec<Candidate>,
     warnings: &mut BTreeSet<String>,
-) -> Result<Vec<HttpRoute>, String> {
-    // Without any route for HTTP, the proxy redirects.
+) -> Result<Vec<HttpRoute>, MergeError> {
+    // If no real route is served over HTTP, the proxy redirects to HTTPS without placeholders.
     if candidates.iter().all(|candidate| candidate.is_placeholder || !candidate.ports.http) {
         candidates.retain(|candidate| !candidate.is_placeholder);
     }
+
     let candidates = remove_shadowed(bind_hosts(candidates)?, warnings);
-    let mut routes: Vec<_> = candidates.iter().map(|c| with_scheme(c, &candidates)).collect();
-    route::canonicalize_all(&mut routes).map_err(|error| error.to_string())?;
+    let mut routes: Vec<_> =
+        candidates.iter().map(|candidate| with_scheme(candidate, &candidates)).collect();
+    route::canonicalize_all(&mut routes)?;
     Ok(routes)
 }
 
 /// Copies each route with a wildcard or without a host to the hosts on which it outranks another route. Traefik compares
 /// the priorities of all routers, but the proxy prefers the more specific host.
-fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, String> {
+fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, MergeError> {
     let mut lowest_priorities: BTreeMap<String, i32> = BTreeMap::new();
-    for route in candidates.iter().filter(|c| !c.is_unbound).map(|c| &c.route) {
+    for Candidate { route, .. } in candidates.iter().filter(|candidate| !candidate.is_unbound) {
         let lowest = lowest_priorities.entry(route.host.clone()).or_insert(route.priority);
         *lowest = route.priority.min(*lowest);
     }
+
     let mut copies = Vec::new();
     for candidate in candidates.iter().filter(|candidate| !is_passthrough(&candidate.route)) {
         let route = &candidate.route;
@@ -71,9 +83,10 @@ fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, String> 
             }
         }
         if candidates.len() + copies.len() > MAX_CANDIDATES {
-            return Err(format!("they expand to more than {MAX_ROUTES_PER_SERVICE} routes"));
+            return Err(MergeError::TooManyRoutes);
         }
     }
+
     candidates.retain(|candidate| !candidate.is_unbound);
     candidates.append(&mut copies);
     Ok(candidates)
@@ -87,6 +100,7 @@ fn remove_shadowed(
     candidates.sort_by_key(|Candidate { route, .. }| {
         Reverse((is_passthrough(route), route.priority, route.restricts_clients()))
     });
+
     let mut kept: Vec<Candidate> = Vec::new();
     for mut candidate in candidates {
         for other in &kept {
@@ -111,13 +125,16 @@ fn remove_shadowed(
 
 fn with_scheme(candidate: &Candidate, all: &[Candidate]) -> HttpRoute {
     let mut route = candidate.route.clone();
+
     // Traefik's static configuration usually redirects HTTP to HTTPS. Assume so unless a router serves the host over HTTP,
     // and always if the request would otherwise bypass a restriction.
-    let is_served_over_http =
-        all.iter().filter(|other| other.ports.http).any(|other| match route.restricts_clients() {
-            true => other.route.has_same_match(&route),
-            false => other.route.host == route.host,
-        });
+    let mut http_routes = all.iter().filter(|other| other.ports.http).map(|other| &other.route);
+    let is_served_over_http = if route.restricts_clients() {
+        http_routes.any(|other| other.has_same_match(&route))
+    } else {
+        http_routes.any(|other| other.host == route.host)
+    };
+
     route.set_scheme(match (candidate.ports.http, candidate.ports.https) {
         (true, true) => RouteScheme::Both,
         (true, false) => RouteScheme::Http,

@@ -39,15 +39,15 @@ impl Term {
 
     /// Returns the alternatives of a matcher. In Traefik v2, most matchers accept several values.
     pub fn from_matcher(matcher: &str, arguments: &[&str]) -> Vec<Self> {
-        let each = |term: fn(&str) -> Self| arguments.iter().map(|text| term(text)).collect();
+        let values = arguments.iter().copied();
         match (matcher.to_ascii_lowercase().as_str(), arguments) {
-            ("host" | "hostheader" | "hostsni", _) => each(Self::host),
-            ("hostregexp" | "hostsniregexp", _) => {
-                arguments.iter().flat_map(|pattern| Self::host_pattern(pattern)).collect()
+            ("host" | "hostheader" | "hostsni", _) => values.map(Self::host).collect(),
+            ("hostregexp" | "hostsniregexp", _) => values.flat_map(Self::host_pattern).collect(),
+            ("path", _) => values.map(|text| Self::path(text, PathMatch::Exact)).collect(),
+            ("pathprefix", _) => {
+                values.map(|text| Self::path(text, PathMatch::StringPrefix)).collect()
             }
-            ("path", _) => each(|text| Self::path(text, PathMatch::Exact)),
-            ("pathprefix", _) => each(|text| Self::path(text, PathMatch::StringPrefix)),
-            ("pathregexp", _) => each(Self::path_pattern),
+            ("pathregexp", _) => values.map(Self::path_pattern).collect(),
             ("header" | "headers", [name, value]) => {
                 let headers = BTreeMap::from([(name.to_ascii_lowercase(), (*value).to_owned())]);
                 vec![Self { headers, ..Self::any() }]
@@ -58,15 +58,22 @@ impl Term {
 
     /// Returns the requests that both terms include, if there are any.
     pub fn and(&self, other: &Self) -> Option<Self> {
-        let narrower = |includes: fn(&Self, &Self) -> bool| match includes(self, other) {
-            true => Some(other),
-            false => includes(other, self).then_some(self),
+        // Two hosts or two paths are either nested or disjoint, so the narrower one applies.
+        let host = if host_matches(&self.host, &other.host) {
+            &other.host
+        } else if host_matches(&other.host, &self.host) {
+            &self.host
+        } else {
+            return None;
         };
-        let host = narrower(|a, b| host_matches(&a.host, &b.host))?.host.clone();
-        let by_path = narrower(|a, b| match a.path_match {
-            PathMatch::Exact => b.path_match == PathMatch::Exact && a.path == b.path,
-            _ => b.path.starts_with(&a.path),
-        })?;
+        let by_path = if self.includes_path_of(other) {
+            other
+        } else if other.includes_path_of(self) {
+            self
+        } else {
+            return None;
+        };
+
         let mut widened = self.widened.clone().or_else(|| other.widened.clone());
         let mut headers = self.headers.clone();
         for (name, value) in &other.headers {
@@ -74,8 +81,21 @@ impl Term {
                 widened = Some(format!("header {name} cannot be matched against two values"));
             }
         }
-        let (path, path_match) = (by_path.path.clone(), by_path.path_match);
-        Some(Self { host, path, path_match, headers, widened })
+
+        Some(Self {
+            host: host.clone(),
+            path: by_path.path.clone(),
+            path_match: by_path.path_match,
+            headers,
+            widened,
+        })
+    }
+
+    fn includes_path_of(&self, other: &Self) -> bool {
+        match self.path_match {
+            PathMatch::Exact => other.path_match == PathMatch::Exact && self.path == other.path,
+            _ => other.path.starts_with(&self.path),
+        }
     }
 
     fn host(text: &str) -> Self {
@@ -111,14 +131,20 @@ impl Term {
         }
     }
 
+    /// Returns a widened term for the literal prefix that all matches of `pattern` start with.
     fn path_pattern(pattern: &str) -> Self {
-        let anchored = pattern.strip_prefix('^').filter(|_| !pattern.contains('|'));
-        let anchored = anchored.unwrap_or_default();
-        let is_literal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '-' | '_');
-        let (literal, rest) =
-            anchored.split_at(anchored.find(|c| !is_literal(c)).unwrap_or(anchored.len()));
+        // Without an anchor or with alternatives, there is no such prefix.
+        let anchored = match pattern.strip_prefix('^') {
+            Some(anchored) if !anchored.contains('|') => anchored,
+            _ => "",
+        };
+        let literal_end =
+            anchored.find(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '/' | '-' | '_'));
+        let (literal, rest) = anchored.split_at(literal_end.unwrap_or(anchored.len()));
+
         // A quantifier makes the preceding character optional.
-        let length = literal.len().saturating_sub(usize::from(rest.starts_with(['?', '*', '{'])));
+        let has_quantifier = rest.starts_with(['?', '*', '{']);
+        let length = if has_quantifier { literal.len().saturating_sub(1) } else { literal.len() };
         Self::below(&literal[..length], "matcher PathRegexp is not supported")
     }
 
@@ -146,9 +172,11 @@ fn regex_hosts(pattern: &str) -> Option<Vec<String>> {
     if matches!(unanchored.trim_end_matches('$'), ".+" | ".*") {
         return Some(vec![String::new()]);
     }
+
     if let Some(rest) = SUBDOMAIN_PATTERNS.iter().find_map(|any| unanchored.strip_prefix(*any)) {
         return Some(vec![format!("*.{}", literal_host(rest.strip_prefix(r"\.")?)?)]);
     }
+
     let rest = pattern.strip_prefix('^')?;
     match rest.strip_prefix(r"(www\.)?") {
         Some(rest) => literal_host(rest).map(|host| vec![format!("www.{host}"), host]),

@@ -40,6 +40,7 @@ impl Limits {
     pub const CONTROL_API: Self = Self { request: Some(8 << 20), response: None };
 }
 
+/// Serves a call with one request and one response message.
 pub fn unary<S: Send + Sync + 'static>(
     limits: Limits,
     request: HttpRequest,
@@ -50,6 +51,7 @@ pub fn unary<S: Send + Sync + 'static>(
     serve_message(limits, request, Handler(Box::new(call)))
 }
 
+/// Serves a call with one request message and a stream of responses.
 pub fn server_streaming<S: Send + Sync + 'static, M: Message + 'static>(
     limits: Limits,
     request: HttpRequest,
@@ -60,6 +62,7 @@ pub fn server_streaming<S: Send + Sync + 'static, M: Message + 'static>(
     serve_message(limits, request, Handler(Box::new(call)))
 }
 
+/// Serves a call with a stream of requests and one response message.
 pub fn client_streaming<S: Send + Sync + 'static>(
     limits: Limits,
     request: HttpRequest,
@@ -70,6 +73,7 @@ pub fn client_streaming<S: Send + Sync + 'static>(
     serve_stream(limits, request, Handler(Box::new(call)))
 }
 
+/// Serves a call with a stream in each direction.
 pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
     limits: Limits,
     request: HttpRequest,
@@ -80,6 +84,7 @@ pub fn streaming<S: Send + Sync + 'static, M: Message + 'static>(
     serve_stream(limits, request, Handler(Box::new(call)))
 }
 
+/// Responds with `Unimplemented`.
 pub fn unknown_method() -> HttpFuture {
     Box::pin(async { Ok(Status::unimplemented("").into_http()) })
 }

@@ -22,12 +22,15 @@ impl<'a> ObjectFilter<'a> {
     /// Compiles `filters`.
     pub fn new(filters: &'a Filters) -> Self {
         let Filters { ids, names, name_prefixes, labels } = filters;
-        let non_empty = |value: &'a String| (!value.is_empty()).then_some(value.as_str());
+        let labels = labels
+            .iter()
+            .map(|(name, value)| (name.as_str(), (!value.is_empty()).then_some(value.as_str())))
+            .collect();
         Self {
             ids: Prefixes::new(ids),
             names: names.iter().map(String::as_str).collect(),
             name_prefixes: Prefixes::new(name_prefixes),
-            labels: labels.iter().map(|(name, value)| (name.as_str(), non_empty(value))).collect(),
+            labels,
         }
     }
 

@@ -5,9 +5,9 @@ use regex::bytes::{Regex, RegexBuilder};
 use super::{FilterError, FilterSet, Result};
 
 /// Maximum number of expensive values (regular expressions, globs and port ranges) per filter.
-const MAX_PATTERNS: usize = 64;
+pub(super) const MAX_PATTERNS: usize = 64;
 /// Maximum pattern length in bytes. Exceeds the length of any name.
-const MAX_PATTERN_LEN: usize = 512;
+pub(super) const MAX_PATTERN_LEN: usize = 512;
 /// Memory limit in bytes for a compiled expression and for its cache.
 const MAX_COMPILED_SIZE: usize = 64 << 10;
 
@@ -28,12 +28,14 @@ pub struct Patterns<'a> {
 impl Patterns<'_> {
     /// Returns whether `text` matches. A filter without values matches every string.
     pub fn matches(&self, text: &str) -> bool {
-        let matches = |(value, regex): &(&str, Option<Regex>)| {
-            *value == text || regex.as_ref().is_some_and(|regex| regex.is_match(text.as_bytes()))
-        };
-        (self.literals.is_empty() && self.expressions.is_empty())
-            || self.literals.iter().any(|literal| text.contains(literal))
-            || self.expressions.iter().any(matches)
+        if self.literals.is_empty() && self.expressions.is_empty() {
+            return true;
+        }
+        self.literals.iter().any(|literal| text.contains(literal))
+            || self.expressions.iter().any(|(source, regex)| {
+                *source == text
+                    || regex.as_ref().is_some_and(|regex| regex.is_match(text.as_bytes()))
+            })
     }
 }
 
@@ -41,11 +43,15 @@ impl FilterSet {
     /// Compiles the values of `key` as regular expressions. Fails if they exceed the limits.
     pub fn patterns(&self, key: &str) -> Result<Patterns<'_>> {
         let values = self.values(key).iter().map(String::as_str);
-        let (expressions, literals): (Vec<_>, _) =
+        let (sources, literals): (Vec<_>, _) =
             values.partition(|value| value.contains(METACHARACTERS));
-        check_limits(key, &expressions)?;
-        let compiled = expressions.into_iter().map(|value| Ok((value, compile(key, value)?)));
-        Ok(Patterns { literals, expressions: compiled.collect::<Result<_>>()? })
+        check_limits(key, &sources)?;
+
+        let mut expressions = Vec::new();
+        for source in sources {
+            expressions.push((source, compile(key, source)?));
+        }
+        Ok(Patterns { literals, expressions })
     }
 
     /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails if they
@@ -57,42 +63,50 @@ impl FilterSet {
 }
 
 fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
+    if patterns.len() > MAX_PATTERNS {
+        return Err(FilterError::TooManyPatterns { key: key.to_owned(), count: patterns.len() });
+    }
+
     let longest = patterns.iter().map(|pattern| pattern.as_ref().len()).max().unwrap_or(0);
-    let reason = if patterns.len() > MAX_PATTERNS {
-        format!("{} patterns, at most {MAX_PATTERNS} are allowed", patterns.len())
-    } else if longest > MAX_PATTERN_LEN {
-        format!("a pattern has {longest} bytes, at most {MAX_PATTERN_LEN} are allowed")
-    } else {
-        return Ok(());
-    };
-    Err(FilterError(format!("invalid filter '{key}': {reason}")))
+    if longest > MAX_PATTERN_LEN {
+        return Err(FilterError::PatternTooLong { key: key.to_owned(), bytes: longest });
+    }
+    Ok(())
 }
 
 /// Compiles `pattern` with Unicode disabled, because case-folding a Unicode class takes milliseconds before any size
 /// limit applies. `\w` and `\d` are ASCII classes in Docker too. Returns `None` if the pattern is invalid.
 fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
+    if needs_unicode(pattern) {
+        return Err(FilterError::UnicodePattern {
+            key: key.to_owned(),
+            pattern: pattern.to_owned(),
+        });
+    }
+
     let mut builder = RegexBuilder::new(pattern);
     builder.unicode(false).size_limit(MAX_COMPILED_SIZE).dfa_size_limit(MAX_COMPILED_SIZE);
-    let reason = if needs_unicode(pattern) {
-        "Unicode classes and the flags u and x are not supported; use a class such as [a-z]"
-    } else {
-        match builder.build() {
-            Err(regex::Error::CompiledTooBig(_)) => "too complex; use smaller repetition counts",
-            compiled => return Ok(compiled.ok()),
+    match builder.build() {
+        Ok(regex) => Ok(Some(regex)),
+        Err(regex::Error::CompiledTooBig(_)) => {
+            Err(FilterError::PatternTooComplex { key: key.to_owned(), pattern: pattern.to_owned() })
         }
-    };
-    Err(FilterError(format!("invalid filter '{key}={pattern}': {reason}")))
+        Err(_) => Ok(None),
+    }
 }
 
 /// Returns whether the pattern contains `\p`, `\P` or a flag group that re-enables Unicode.
 fn needs_unicode(pattern: &str) -> bool {
-    let has_flag = |group: &str| {
-        // Also reject verbose mode (`x`), because it would allow a later `u` flag to be hidden behind whitespace. Docker
-        // supports neither flag.
+    if pattern.contains("\\p") || pattern.contains("\\P") {
+        return true;
+    }
+
+    // Verbose mode (`x`) is rejected too, because it would allow a later `u` flag to be hidden
+    // behind whitespace. Docker supports neither flag.
+    pattern.split("(?").skip(1).any(|group| {
         let mut flags = group.chars().take_while(|c| c.is_ascii_alphabetic() || *c == '-');
         flags.any(|flag| matches!(flag, 'u' | 'x'))
-    };
-    pattern.contains("\\p") || pattern.contains("\\P") || pattern.split("(?").skip(1).any(has_flag)
+    })
 }
 
 #[cfg(test)]
@@ -129,7 +143,7 @@ mod tests {
             (&[long.as_str()], "513 bytes"),
         ] {
             let error = matches(values, "web").unwrap_err();
-            assert!(error.0.contains(expected), "{error}");
+            assert!(error.to_string().contains(expected), "{error}");
         }
     }
 }

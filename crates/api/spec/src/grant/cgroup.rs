@@ -26,21 +26,36 @@ pub(super) fn grants(task: &TaskSpec) -> Vec<Grant> {
         blkio_weight,
         blkio_devices,
     } = options;
+
     let limits = task.resources.as_ref().and_then(|resources| resources.limits.as_ref());
-    let (swap, memory) = (swap_bytes.unwrap_or(0), limits.map_or(0, |limits| limits.memory_bytes));
+    let memory = limits.map_or(0, |limits| limits.memory_bytes);
+    let swap = swap_bytes.unwrap_or(0);
     let weight = blkio_devices.iter().map(device_weight).fold(*blkio_weight, u32::max);
-    let settings = [
-        (swap < 0).then(|| "unlimited swap".to_owned()),
-        (swap > memory).then(|| format!("{swap} bytes of swap (above the memory limit)")),
-        oom_kill_disable.then(|| "oom_kill_disable".to_owned()),
-        (*cpu_shares > DEFAULT_CPU_SHARES)
-            .then(|| format!("cpu_shares {cpu_shares} (above {DEFAULT_CPU_SHARES})")),
-        (weight > DEFAULT_BLKIO_WEIGHT)
-            .then(|| format!("block I/O weight {weight} (above {DEFAULT_BLKIO_WEIGHT})")),
-    ];
-    // Like the `rtprio` ulimit, real-time scheduling lets the container starve the node's own processes.
-    let realtime = (*cpu_rt_runtime > 0).then(|| Grant::HostAccess("real-time CPU time".into()));
-    settings.into_iter().flatten().map(Grant::Setting).chain(realtime).collect()
+
+    let mut settings = Vec::new();
+    if swap < 0 {
+        settings.push("unlimited swap".to_owned());
+    }
+    if swap > memory {
+        settings.push(format!("{swap} bytes of swap (above the memory limit)"));
+    }
+    if *oom_kill_disable {
+        settings.push("oom_kill_disable".to_owned());
+    }
+    if *cpu_shares > DEFAULT_CPU_SHARES {
+        settings.push(format!("cpu_shares {cpu_shares} (above {DEFAULT_CPU_SHARES})"));
+    }
+    if weight > DEFAULT_BLKIO_WEIGHT {
+        settings.push(format!("block I/O weight {weight} (above {DEFAULT_BLKIO_WEIGHT})"));
+    }
+
+    let mut grants: Vec<Grant> = settings.into_iter().map(Grant::Setting).collect();
+    // Like the `rtprio` ulimit, real-time scheduling lets the container starve the node's
+    // processes.
+    if *cpu_rt_runtime > 0 {
+        grants.push(Grant::HostAccess("real-time CPU time".into()));
+    }
+    grants
 }
 
 fn device_weight(device: &BlockDeviceLimits) -> u32 {

@@ -89,8 +89,9 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
         // Joining a shareable namespace requires an admin.
         ipc_mode: _,
     } = container;
+
     allow_files(secrets, configs);
-    dns.iter().for_each(|DnsConfig { nameservers: _, search: _, options: _ }| {});
+    if let Some(DnsConfig { nameservers: _, search: _, options: _ }) = dns {}
     healthcheck.iter().for_each(allow_healthcheck);
 
     let mut host_access_reasons: Vec<String> =
@@ -98,13 +99,16 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
     host_access_reasons.extend(mounts.iter().filter_map(restricted_mount));
     host_access_reasons.extend(post_start.iter().chain(pre_stop).filter_map(restricted_hook));
     host_access_reasons.extend(sysctls.keys().filter_map(|name| restricted_sysctl(name)));
-    host_access_reasons.extend((*oom_score_adj < 0).then(|| "a negative OOM score".into()));
+    if *oom_score_adj < 0 {
+        host_access_reasons.push("a negative OOM score".into());
+    }
     host_access_reasons.extend(match container.userns() {
         // In a private user namespace, extra capabilities and system calls affect only the container's own namespaces.
         Userns::Private => None,
         Userns::Default | Userns::Auto => weakened_confinement(cap_add, privileges.as_ref()),
         Userns::Host => Some("the host's user namespace".into()),
     });
+
     let mut grants: Vec<Grant> = host_access_reasons.into_iter().map(Grant::HostAccess).collect();
     grants.extend(ulimits.iter().filter_map(ulimit_grant));
     grants.extend(match container.docker_socket() {
@@ -122,12 +126,12 @@ fn describe_host_access(access: &HostAccess) -> Option<String> {
 
 /// Returns the setting that weakens the confinement of a container that may run in the host's user namespace.
 fn weakened_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option<String> {
-    let is_extra = |name: &&String| {
-        !DEFAULT_CAPABILITIES.contains(&userns::normalize_capability(name).as_str())
-    };
-    if let Some(capability) = cap_add.iter().find(is_extra) {
-        return Some(format!("capability {capability} without --userns private"));
+    for capability in cap_add {
+        if !DEFAULT_CAPABILITIES.contains(&userns::normalize_capability(capability).as_str()) {
+            return Some(format!("capability {capability} without --userns private"));
+        }
     }
+
     let Privileges { no_new_privileges: _, seccomp, apparmor, selinux_disabled: _ } = privileges?;
     let has_seccomp = seccomp.as_ref().is_some_and(|SeccompOptions { mode, profile }| {
         *mode != i32::from(seccomp_options::Mode::Default) || !profile.is_empty()
@@ -187,17 +191,22 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
 /// Returns whether the options describe a plain volume or a tmpfs. Templated mount options are rejected, because they
 /// can expand to any value.
 fn is_plain_or_tmpfs(options: &BTreeMap<String, String>) -> bool {
-    let is_tmpfs_option = |option: &str| {
-        let name = option.split_once('=').map_or(option, |(name, _)| name).trim();
-        name.is_empty() || TMPFS_OPTIONS.contains(&name)
-    };
-    let is_allowed = |(key, value): (&String, &String)| match key.as_str() {
-        "type" | "device" => true,
-        "o" => !value.contains("{{") && value.split(',').all(is_tmpfs_option),
-        _ => false,
-    };
+    if options.is_empty() {
+        return true;
+    }
+
     let is_tmpfs = options.get("type").is_some_and(|kind| kind == "tmpfs");
-    options.is_empty() || (is_tmpfs && options.iter().all(is_allowed))
+    is_tmpfs
+        && options.iter().all(|(key, value)| match key.as_str() {
+            "type" | "device" => true,
+            "o" => !value.contains("{{") && value.split(',').all(is_tmpfs_option),
+            _ => false,
+        })
+}
+
+fn is_tmpfs_option(option: &str) -> bool {
+    let name = option.split_once('=').map_or(option, |(name, _)| name).trim();
+    name.is_empty() || TMPFS_OPTIONS.contains(&name)
 }
 
 fn restricted_sysctl(name: &str) -> Option<String> {
@@ -222,12 +231,11 @@ fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
 
 /// Allows any secret and config references. The managers check that the stack owns the referenced objects.
 fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
-    for EnvTarget { name: _, from_dotenv: _ } in secrets.iter().flat_map(|secret| &secret.env) {}
-
-    let secrets =
-        secrets.iter().map(|SecretReference { secret_id: _, secret_name: _, file, env: _ }| file);
-    let configs = configs.iter().map(|ConfigReference { config_id: _, config_name: _, file }| file);
-    secrets.chain(configs).flatten().for_each(|FileTarget { name: _, uid: _, gid: _, mode: _ }| {});
+    for SecretReference { secret_id: _, secret_name: _, file, env } in secrets {
+        if let Some(FileTarget { name: _, uid: _, gid: _, mode: _ }) = file {}
+        if let Some(EnvTarget { name: _, from_dotenv: _ }) = env {}
+    }
+    for ConfigReference { config_id: _, config_name: _, file: _ } in configs {}
 }
 
 /// Allows any health check. The destructuring forces new fields to be classified.

@@ -24,9 +24,11 @@ pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
         certificate,
         middleware,
     } = route;
+
     // The managers check the access to secrets and to the target of forward authentication.
-    certificate.iter().for_each(|RouteCertificate { issuer: _, secret: _, key_secret: _ }| {});
+    if let Some(RouteCertificate { issuer: _, secret: _, key_secret: _ }) = certificate {}
     middleware.iter().for_each(allow_middleware);
+
     let scope = match host.strip_prefix("*.") {
         _ if host.is_empty() => "every host",
         _ if host.parse::<IpAddr>().is_ok() => "an IP address",
@@ -58,13 +60,14 @@ fn allow_middleware(middleware: &HttpMiddleware) {
         disabled_reason: _,
     } = middleware;
 
-    rate_limit.iter().for_each(|HttpRateLimit { requests: _, period: _, burst: _ }| {});
-    maintenance.iter().for_each(|HttpMaintenance { page: _ }| {});
-    redirects.iter().for_each(|HttpRedirect { pattern: _, location: _, permanent: _ }| {});
-    basic_auth.iter().for_each(
-        |HttpBasicAuth { secret: _, users: _, realm: _, remove_header: _, user_header: _ }| {},
-    );
-    forward_auth
-        .iter()
-        .for_each(|HttpForwardAuth { address: _, response_headers: _, service_id: _, port: _ }| {});
+    if let Some(HttpRateLimit { requests: _, period: _, burst: _ }) = rate_limit {}
+    if let Some(HttpMaintenance { page: _ }) = maintenance {}
+    for HttpRedirect { pattern: _, location: _, permanent: _ } in redirects {}
+    if let Some(auth) = basic_auth {
+        let HttpBasicAuth { secret: _, users: _, realm: _, remove_header: _, user_header: _ } =
+            auth;
+    }
+    if let Some(auth) = forward_auth {
+        let HttpForwardAuth { address: _, response_headers: _, service_id: _, port: _ } = auth;
+    }
 }

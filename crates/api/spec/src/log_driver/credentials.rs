@@ -43,10 +43,13 @@ pub fn restore(
     stored: Option<&LogDriver>,
 ) -> Result<(), LogDriverError> {
     let mut redacted = stored.cloned();
-    redacted.iter_mut().for_each(redact);
+    if let Some(redacted) = &mut redacted {
+        redact(redacted);
+    }
     if *driver == redacted {
         *driver = stored.cloned();
     }
+
     let mut options = driver.iter().flat_map(|driver| &driver.options);
     match options.find(|(key, value)| is_redacted(key, value)) {
         Some((key, _)) => Err(invalid(key, "specify the URL in full to change the log driver")),
@@ -56,7 +59,9 @@ pub fn restore(
 
 /// Replaces the credentials in the log settings of a cluster.
 pub fn redact_cluster(spec: &mut ClusterSpec) {
-    spec.default_log_driver.iter_mut().for_each(redact);
+    if let Some(driver) = &mut spec.default_log_driver {
+        redact(driver);
+    }
     for value in spec.log_export.iter_mut().flat_map(|export| export.headers.values_mut()) {
         REDACTED.clone_into(value);
     }
@@ -67,8 +72,12 @@ pub fn restore_cluster(spec: &mut ClusterSpec, stored: &ClusterSpec) -> Result<(
     if let (Some(export), Some(stored)) = (&mut spec.log_export, &stored.log_export)
         && export.endpoint == stored.endpoint
     {
-        for (name, value) in export.headers.iter_mut().filter(|(_, value)| *value == REDACTED) {
-            stored.headers.get(name).inspect(|stored| value.clone_from(stored));
+        for (name, value) in &mut export.headers {
+            if value == REDACTED
+                && let Some(stored_value) = stored.headers.get(name)
+            {
+                value.clone_from(stored_value);
+            }
         }
     }
     restore(&mut spec.default_log_driver, stored.default_log_driver.as_ref())

@@ -109,23 +109,90 @@ impl Destination {
     }
 }
 
-/// Splits `HOST[:PORT][/PATH]`. An empty host is the local host.
-fn host_and_port(
-    text: &str,
-    default_port: Option<u16>,
-) -> std::result::Result<(String, u16), String> {
-    let authority = text.split_once('/').map_or(text, |(authority, _path)| authority);
-    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-        Some((host, port)) => (host, port.parse().map_err(|_| format!("invalid port '{port}'"))?),
-        None => (authority, default_port.ok_or("expected proto://host:port")?),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    Ok((if host.is_empty() { LOCALHOST } else { host }.to_owned(), port))
+/// An invalid address of a log receiver.
+#[derive(Debug, thiserror::Error)]
+enum AddressError {
+    #[error("unsupported scheme: '{0}'")]
+    Scheme(String),
+    #[error("invalid port '{0}'")]
+    Port(String),
+    #[error("expected proto://host:port")]
+    MissingPort,
+    #[error("path is empty or relative")]
+    SocketPath,
+    #[error("should not contain a path element")]
+    UnexpectedPath,
+    #[error("gelf: endpoint needs to be TCP or UDP")]
+    GelfScheme,
 }
 
-fn socket_path(path: &str) -> std::result::Result<PathBuf, String> {
-    let is_valid = path.starts_with('/') && !path.trim_start_matches('/').is_empty();
-    is_valid.then(|| path.into()).ok_or_else(|| "path is empty or relative".to_owned())
+type AddressResult<T> = std::result::Result<T, AddressError>;
+
+/// Splits `HOST[:PORT][/PATH]`. An empty host is the local host.
+fn host_and_port(text: &str, default_port: Option<u16>) -> AddressResult<(String, u16)> {
+    let authority = text.split_once('/').map_or(text, |(authority, _path)| authority);
+    let (host, port) = match authority.rsplit_once(':') {
+        // The last colon of `[::1]` is part of the address.
+        Some((host, port)) if !authority.ends_with(']') => {
+            (host, port.parse().map_err(|_| AddressError::Port(port.to_owned()))?)
+        }
+        _ => (authority, default_port.ok_or(AddressError::MissingPort)?),
+    };
+
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = if host.is_empty() { LOCALHOST } else { host };
+    Ok((host.to_owned(), port))
+}
+
+fn socket_path(path: &str) -> AddressResult<PathBuf> {
+    if !path.starts_with('/') || path.trim_start_matches('/').is_empty() {
+        return Err(AddressError::SocketPath);
+    }
+    Ok(path.into())
+}
+
+fn syslog_address(text: &str, tls: Box<Tls>) -> AddressResult<Address> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+    let host = host_and_port(rest, Some(SYSLOG_PORT));
+    match scheme {
+        "udp" => host.map(|(host, port)| Address::Udp(host, port)),
+        "tcp" => host.map(|(host, port)| Address::Tcp(host, port)),
+        "tcp+tls" => host.map(|(host, port)| Address::Tls(host, port, tls)),
+        "unix" => socket_path(rest).map(Address::Unix),
+        "unixgram" => socket_path(rest).map(Address::Unixgram),
+        other => Err(AddressError::Scheme(other.to_owned())),
+    }
+}
+
+fn fluentd_address(text: &str) -> AddressResult<Address> {
+    let (scheme, rest) = text.split_once("://").unwrap_or(("tcp", text));
+    let host = host_and_port(rest, Some(FLUENTD_PORT));
+    match scheme {
+        "unix" => socket_path(rest).map(Address::Unix),
+        "tcp" | "tls" if rest.contains('/') => Err(AddressError::UnexpectedPath),
+        "tcp" => host.map(|(host, port)| Address::Tcp(host, port)),
+        "tls" => host.map(|(host, port)| Address::Tls(host, port, Box::default())),
+        other => Err(AddressError::Scheme(other.to_owned())),
+    }
+}
+
+fn gelf_address(text: &str) -> AddressResult<Address> {
+    match text.split_once("://") {
+        Some(("udp", rest)) => {
+            host_and_port(rest, None).map(|(host, port)| Address::Udp(host, port))
+        }
+        Some(("tcp", rest)) => {
+            host_and_port(rest, None).map(|(host, port)| Address::Tcp(host, port))
+        }
+        _ => Err(AddressError::GelfScheme),
+    }
+}
+
+/// Parses the name or code of a syslog facility.
+fn syslog_facility(text: &str) -> Option<u8> {
+    let mut facilities = (0_u8..).zip(FACILITIES.split_whitespace());
+    let (code, _) = facilities.find(|(code, name)| *name == text || text.parse() == Ok(*code))?;
+    Some(code)
 }
 
 fn syslog(options: Options<'_>) -> Result<Destination> {
@@ -137,23 +204,14 @@ fn syslog(options: Options<'_>) -> Result<Destination> {
         // As in Docker, the option's presence disables verification, whatever its value.
         skip_verify: options.0.contains_key("syslog-tls-skip-verify"),
     });
-    let address = options.parse("syslog-address", |text| {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
-        let host = host_and_port(rest, Some(SYSLOG_PORT));
-        match scheme {
-            "udp" => host.map(|(host, port)| Address::Udp(host, port)),
-            "tcp" => host.map(|(host, port)| Address::Tcp(host, port)),
-            "tcp+tls" => host.map(|(host, port)| Address::Tls(host, port, tls)),
-            "unix" => socket_path(rest).map(Address::Unix),
-            "unixgram" => socket_path(rest).map(Address::Unixgram),
-            other => Err(format!("unsupported scheme: '{other}'")),
-        }
-    })?;
-    let facility = options.parse("syslog-facility", |text| {
-        let mut facilities = (0_u8..).zip(FACILITIES.split_whitespace());
-        let facility = facilities.find(|(code, name)| *name == text || text.parse() == Ok(*code));
-        facility.map(|(code, _)| code).ok_or("invalid syslog facility")
-    })?;
+    let address = options.parse("syslog-address", |text| syslog_address(text, tls))?;
+
+    let facility = match options.get("syslog-facility") {
+        Some(text) => syslog_facility(text)
+            .ok_or_else(|| invalid("syslog-facility", "invalid syslog facility"))?,
+        None => DAEMON_FACILITY,
+    };
+
     let format = match options.get("syslog-format") {
         None => SyslogFormat::Unix,
         Some("rfc3164") => SyslogFormat::Rfc3164,
@@ -161,8 +219,8 @@ fn syslog(options: Options<'_>) -> Result<Destination> {
         Some("rfc5424micro") => SyslogFormat::Rfc5424Micro,
         Some(_) => return Err(invalid("syslog-format", "Invalid syslog format")),
     };
-    let address = address.unwrap_or(Address::LocalSyslog);
-    Ok(Destination::Syslog { address, facility: facility.unwrap_or(DAEMON_FACILITY), format })
+
+    Ok(Destination::Syslog { address: address.unwrap_or(Address::LocalSyslog), facility, format })
 }
 
 fn fluentd(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination> {
@@ -171,46 +229,43 @@ fn fluentd(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination>
     options.duration("fluentd-async-reconnect-interval")?;
     options.parse("fluentd-buffer-limit", swarm_api::size::parse_ram)?;
     options.number("fluentd-max-retries", 0..=i32::MAX)?;
+
     delivery.min_backoff = options.duration("fluentd-retry-wait")?;
     delivery.timeout = options.duration("fluentd-write-timeout")?;
-    let address = options.parse("fluentd-address", |text| {
-        let (scheme, rest) = text.split_once("://").unwrap_or(("tcp", text));
-        let host = host_and_port(rest, Some(FLUENTD_PORT));
-        let address = match scheme {
-            "unix" => socket_path(rest).map(Address::Unix),
-            "tcp" | "tls" if rest.contains('/') => Err("should not contain a path element".into()),
-            "tcp" => host.map(|(host, port)| Address::Tcp(host, port)),
-            "tls" => host.map(|(host, port)| Address::Tls(host, port, Box::default())),
-            other => Err(format!("unsupported scheme: '{other}'")),
-        };
-        address.map_err(|reason| format!("invalid fluentd-address ({text}): {reason}"))
-    })?;
+
+    let address = match options.get("fluentd-address") {
+        Some(text) => fluentd_address(text).map_err(|error| {
+            invalid("fluentd-address", format!("invalid fluentd-address ({text}): {error}"))
+        })?,
+        None => Address::Tcp(LOCALHOST.into(), FLUENTD_PORT),
+    };
+
     Ok(Destination::Fluentd {
-        address: address.unwrap_or_else(|| Address::Tcp(LOCALHOST.into(), FLUENTD_PORT)),
+        address,
         sub_second_precision: options.flag("fluentd-sub-second-precision")?,
         request_ack: options.flag("fluentd-request-ack")?,
     })
 }
 
 fn gelf(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination> {
-    let address = options.parse("gelf-address", |text| match text.split_once("://") {
-        Some(("udp", rest)) => host_and_port(rest, None).map(|(h, port)| Address::Udp(h, port)),
-        Some(("tcp", rest)) => host_and_port(rest, None).map(|(h, port)| Address::Tcp(h, port)),
-        _ => Err("gelf: endpoint needs to be TCP or UDP".into()),
-    })?;
+    let address = options.parse("gelf-address", gelf_address)?;
     let address = address.ok_or(LogDriverError::Missing("gelf-address"))?;
-    let (prefix, reason, compression) = match address {
+
+    // Each transport rejects the options of the other one.
+    let (foreign_prefix, reason, default_compression) = match address {
         Address::Udp(..) => ("gelf-tcp-", "the option is only valid for TCP", Compression::Gzip),
         _ => ("gelf-compression-", "compression is only supported on UDP", Compression::None),
     };
-    if let Some(key) = options.0.keys().find(|key| key.starts_with(prefix)) {
+    if let Some(key) = options.0.keys().find(|key| key.starts_with(foreign_prefix)) {
         return Err(invalid(key, reason));
     }
+
     options.number("gelf-tcp-max-reconnect", 0..=u32::MAX)?;
     let delay = options.number("gelf-tcp-reconnect-delay", 0..=u32::MAX)?;
     delivery.min_backoff = delay.map(|seconds| Duration::from_secs(seconds.into()));
+
     let compression = match options.get("gelf-compression-type") {
-        None => compression,
+        None => default_compression,
         Some("gzip") => Compression::Gzip,
         Some("zlib") => Compression::Zlib,
         Some("none") => Compression::None,
@@ -218,6 +273,8 @@ fn gelf(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination> {
             return Err(invalid("gelf-compression-type", format!("unknown value {other:?}")));
         }
     };
+
+    // A level of -1 selects the default.
     let level = options.number("gelf-compression-level", -1..=9_i32)?;
     let level = level.and_then(|level| u32::try_from(level).ok());
     Ok(Destination::Gelf { address, compression, level })
@@ -229,9 +286,11 @@ fn loki(options: Options<'_>, delivery: &mut Delivery) -> Result<Loki> {
     if let Some(key) = pipeline.find(|key| options.get(key).is_some()) {
         return Err(LogDriverError::Unsupported(format!("log opt {key}")));
     }
+
     options.number("loki-retries", 0..=u32::MAX)?;
     options.flag("no-file")?;
     options.flag("keep-file")?;
+
     *delivery = Delivery {
         timeout: options.duration("loki-timeout")?,
         min_backoff: options.duration("loki-min-backoff")?,
@@ -239,14 +298,19 @@ fn loki(options: Options<'_>, delivery: &mut Delivery) -> Result<Loki> {
         batch_wait: options.duration("loki-batch-wait")?.or(Some(Duration::from_secs(1))),
         batch_size: options.size("loki-batch-size")?,
     };
+
     let labels = options.get("loki-external-labels").unwrap_or("container_name={{.Name}}");
-    let labels = labels.split(',').map(|label| {
-        let error = || invalid("loki-external-labels", format!("expected NAME=VALUE, got {label}"));
-        let (name, value) = label.split_once('=').ok_or_else(error)?;
-        Ok((name.trim().to_owned(), value.to_owned()))
-    });
+    let mut external_labels = Vec::new();
+    for label in labels.split(',') {
+        let Some((name, value)) = label.split_once('=') else {
+            let reason = format!("expected NAME=VALUE, got {label}");
+            return Err(invalid("loki-external-labels", reason));
+        };
+        external_labels.push((name.trim().to_owned(), value.to_owned()));
+    }
+
     Ok(Loki {
-        external_labels: labels.collect::<Result<_>>()?,
+        external_labels,
         tenant: options.get("loki-tenant-id").map(str::to_owned),
         proxy: options.parse("loki-proxy-url", http_url)?,
         tls: Box::new(Tls {

@@ -48,11 +48,11 @@ impl<'a> Options<'a> {
     }
 
     pub fn size(self, key: &str) -> Result<Option<u64>> {
-        self.parse(key, |text| {
-            let bytes = size::parse_ram(text).ok().and_then(|bytes| u64::try_from(bytes).ok());
-            let error = || format!("expected a size such as 10m, got {text}");
-            bytes.filter(|bytes| *bytes > 0).ok_or_else(error)
-        })
+        let Some(text) = self.get(key) else { return Ok(None) };
+        match size::parse_ram(text) {
+            Ok(bytes @ 1..) => Ok(Some(bytes.unsigned_abs())),
+            _ => Err(invalid(key, format!("expected a size such as 10m, got {text}"))),
+        }
     }
 
     pub fn number<T: FromStr + PartialOrd + Display>(
@@ -60,11 +60,15 @@ impl<'a> Options<'a> {
         key: &str,
         range: RangeInclusive<T>,
     ) -> Result<Option<T>> {
-        self.parse(key, |text| {
-            let (min, max) = (range.start(), range.end());
-            let error = || format!("expected a number from {min} to {max}, got {text}");
-            text.parse().ok().filter(|number| range.contains(number)).ok_or_else(error)
-        })
+        let Some(text) = self.get(key) else { return Ok(None) };
+        if let Ok(number) = text.parse()
+            && range.contains(&number)
+        {
+            return Ok(Some(number));
+        }
+
+        let (min, max) = range.into_inner();
+        Err(invalid(key, format!("expected a number from {min} to {max}, got {text}")))
     }
 
     /// Parses a duration. Zero counts as unset.

@@ -68,20 +68,37 @@ impl<'a> RouteIndex<'a> {
         route: &'a HttpRoute,
     ) -> Option<Conflict<'a>> {
         let host = route.host.as_str();
-        let wildcards = parent_domains(host).map(|d| self.by_host.get(format!("*.{d}").as_str()));
-        let below = host.strip_prefix("*.").and_then(|domain| self.by_domain.get(domain));
-        let overlapping = [self.by_host.get(host), below].into_iter().chain(wildcards);
-        let mut others = overlapping.flatten().flatten().filter(|(s, _)| s.id != service.id);
-        others.find_map(|&other| {
-            let reason = match stack_of(other.0) {
-                owner if host.is_empty() || owner == stack_of(service) => {
-                    Self::incompatibility(route, other.1)?.to_owned()
-                }
-                "" => format!("host {} belongs to the services outside stacks", other.1.host),
-                owner => format!("host {} belongs to stack {owner}", other.1.host),
+        for (other_service, other_route) in self.overlapping(host) {
+            if other_service.id == service.id {
+                continue;
+            }
+
+            let owner = stack_of(other_service);
+            let reason = if host.is_empty() || owner == stack_of(service) {
+                let Some(reason) = Self::incompatibility(route, other_route) else { continue };
+                reason.to_owned()
+            } else if owner.is_empty() {
+                format!("host {} belongs to the services outside stacks", other_route.host)
+            } else {
+                format!("host {} belongs to stack {owner}", other_route.host)
             };
-            Some(Conflict { route: (service, route), other, reason })
-        })
+            return Some(Conflict {
+                route: (service, route),
+                other: (other_service, other_route),
+                reason,
+            });
+        }
+        None
+    }
+
+    /// Returns the routes for `host`, for the names below it if it is a wildcard, and for the
+    /// wildcards above it.
+    fn overlapping(&self, host: &str) -> impl Iterator<Item = Entry<'a>> {
+        let same = self.by_host.get(host);
+        let below = host.strip_prefix("*.").and_then(|domain| self.by_domain.get(domain));
+        let above = parent_domains(host)
+            .filter_map(|domain| self.by_host.get(format!("*.{domain}").as_str()));
+        same.into_iter().chain(below).chain(above).flatten().copied()
     }
 
     /// Returns why two canonical routes cannot both be served, even for the same stack.
@@ -89,12 +106,14 @@ impl<'a> RouteIndex<'a> {
         if a.host != b.host {
             return None;
         }
+
         let share_https = a.uses_https_port() && b.uses_https_port();
-        let is_passthrough = |r: &HttpRoute| r.protocol() == BackendProtocol::TlsPassthrough;
+        let has_passthrough =
+            [a.protocol(), b.protocol()].contains(&BackendProtocol::TlsPassthrough);
         let certificates = a.certificate.as_ref().zip(b.certificate.as_ref());
         if a.matches_same_requests(b) {
             Some("both match the same requests")
-        } else if share_https && (is_passthrough(a) || is_passthrough(b)) {
+        } else if share_https && has_passthrough {
             Some("a TLS passthrough route receives all HTTPS connections for its host")
         } else if certificates.is_some_and(|(a, b)| a != b) {
             Some("they select different certificates for the same host")

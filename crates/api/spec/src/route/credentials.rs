@@ -19,13 +19,18 @@ fn user_name(line: &str) -> &str {
 
 /// Replaces the password hashes of a route. The user names remain.
 pub fn redact_route(route: &mut HttpRoute) {
-    users_mut(route).for_each(|line| *line = format!("{}:{REDACTED}", user_name(line)));
+    for line in users_mut(route) {
+        *line = format!("{}:{REDACTED}", user_name(line));
+    }
 }
 
 /// Replaces the values of the Traefik labels that contain password hashes.
 pub fn redact_user_labels(labels: &mut BTreeMap<String, String>) {
-    let hashes = labels.iter_mut().filter(|(key, _)| is_user_label(key));
-    hashes.for_each(|(_, value)| REDACTED.clone_into(value));
+    for (key, value) in labels {
+        if is_user_label(key) {
+            REDACTED.clone_into(value);
+        }
+    }
 }
 
 fn is_user_label(key: &str) -> bool {
@@ -36,16 +41,23 @@ fn is_user_label(key: &str) -> bool {
 /// Redacts all specs and routes of a service. The current labels are redacted only if the managers translate them, because
 /// otherwise a Traefik instance may read them with a viewer's permissions.
 pub fn redact_routes(service: &mut Service) {
-    let is_translated = service.label_routes.is_some();
-    service.label_routes.iter_mut().flat_map(|labels| &mut labels.routes).for_each(redact_route);
-    let history = service.history.iter_mut().map(|revision| (&mut revision.spec, true));
-    let specs = [(&mut service.spec, is_translated), (&mut service.previous_spec, true)];
-    for (spec, hides_labels) in specs.into_iter().chain(history) {
-        let Some(spec) = spec else { continue };
-        spec.routes.iter_mut().for_each(redact_route);
-        if let Some(annotations) = spec.annotations.as_mut().filter(|_| hides_labels) {
-            redact_user_labels(&mut annotations.labels);
-        }
+    if let Some(labels) = &mut service.label_routes {
+        labels.routes.iter_mut().for_each(redact_route);
+    }
+    if let Some(spec) = &mut service.spec {
+        redact_spec(spec, service.label_routes.is_some());
+    }
+
+    let history = service.history.iter_mut().filter_map(|revision| revision.spec.as_mut());
+    for spec in service.previous_spec.iter_mut().chain(history) {
+        redact_spec(spec, true);
+    }
+}
+
+fn redact_spec(spec: &mut ServiceSpec, hides_labels: bool) {
+    spec.routes.iter_mut().for_each(redact_route);
+    if hides_labels && let Some(annotations) = &mut spec.annotations {
+        redact_user_labels(&mut annotations.labels);
     }
 }
 
@@ -59,25 +71,36 @@ pub fn restore_redacted(
     spec: &mut ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), RouteError> {
-    let missing = |what: String| RouteError(format!("{what} is {REDACTED}: specify it in full"));
     for route in &mut spec.routes {
-        let mut candidates: Vec<&HttpRoute> = stored.iter().flat_map(|s| &s.routes).collect();
-        // A user may have different passwords on different routes.
+        // A user may have different passwords on different routes, so the stored route with the
+        // same match and scheme is searched first.
+        let mut candidates: Vec<&HttpRoute> = stored.iter().flat_map(|spec| &spec.routes).collect();
         candidates
             .sort_by_key(|other| (!other.has_same_match(route), other.scheme != route.scheme));
+
         for line in users_mut(route).filter(|line| is_redacted(line)) {
-            let name = user_name(line).to_owned();
-            let auth = candidates.iter().filter_map(|r| r.middleware.as_ref()?.basic_auth.as_ref());
-            let old = auth.flat_map(|auth| &auth.users).find(|old| user_name(old) == name);
-            line.clone_from(old.ok_or_else(|| missing(format!("the password of user {name}")))?);
+            let name = user_name(line);
+            let stored_line = find_user(&candidates, name)
+                .ok_or_else(|| RouteError::RedactedPassword(name.to_owned()))?;
+            line.clone_from(stored_line);
         }
     }
-    let labels = spec.annotations.iter_mut().flat_map(|annotations| &mut annotations.labels);
-    for (key, value) in
-        labels.filter(|(key, value)| value.as_str() == REDACTED && is_user_label(key))
-    {
-        let old = stored.and_then(|spec| spec.annotations.as_ref()?.labels.get(key));
-        value.clone_from(old.ok_or_else(|| missing(format!("label {key}")))?);
+
+    let Some(annotations) = &mut spec.annotations else { return Ok(()) };
+    for (key, value) in &mut annotations.labels {
+        if value == REDACTED && is_user_label(key) {
+            let stored_value = stored.and_then(|spec| spec.annotations.as_ref()?.labels.get(key));
+            value.clone_from(stored_value.ok_or_else(|| RouteError::RedactedLabel(key.clone()))?);
+        }
     }
     Ok(())
+}
+
+/// Returns the first `NAME:HASH` line of the user `name` in `routes`.
+fn find_user<'a>(routes: &[&'a HttpRoute], name: &str) -> Option<&'a String> {
+    routes
+        .iter()
+        .filter_map(|route| route.middleware.as_ref()?.basic_auth.as_ref())
+        .flat_map(|auth| &auth.users)
+        .find(|line| user_name(line) == name)
 }

@@ -83,13 +83,62 @@ impl<'u> Address<'u> {
         // A task could interpret these as a path that the route does not cover.
         let may_escape =
             self.path.contains("/.") || self.path.contains("//") || self.path.contains(['%', ';']);
-        let rewrites = route
-            .middleware
-            .iter()
-            .any(|m| !m.add_prefix.is_empty() || !m.strip_prefixes.is_empty());
+        let rewrites = route.middleware.as_ref().is_some_and(|middleware| {
+            !middleware.add_prefix.is_empty() || !middleware.strip_prefixes.is_empty()
+        });
         let forwards = !route.always_redirects() && !route.is_in_maintenance();
         is_http(route) && self.matches_path(route) && forwards && !may_escape && !rewrites
     }
+
+    /// Returns whether a route of `target` passes this request from any client, and none restricts
+    /// it.
+    fn is_open_on(&self, target: AuthTarget<'_>) -> bool {
+        let mut routes =
+            effective_routes(target.service).iter().filter(|route| route.port == target.port);
+        routes.clone().any(|route| self.is_public(route))
+            && !routes.any(|route| self.matches_path(route) && route.restricts_clients())
+    }
+}
+
+/// How a name refers to a service, in order of precedence. A short name is an alias, or the name
+/// without the stack's prefix.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    SameStackFullName,
+    SameStackShortName,
+    AdminFullName,
+    AdminShortNameOnSharedNetwork,
+    OperatorFullName,
+}
+
+impl Rank {
+    /// Returns `None` if `user` cannot refer to `service` by `name`.
+    fn of(service: &Service, name: &str, user: &Service) -> Option<Self> {
+        let is_full_name = service.spec_name().eq_ignore_ascii_case(name);
+        if stack_of(service) == stack_of(user) {
+            return Some(if is_full_name {
+                Self::SameStackFullName
+            } else {
+                Self::SameStackShortName
+            });
+        }
+
+        let is_admin_service = service.dns_scope.is_none();
+        match (is_admin_service, is_full_name) {
+            (true, true) => Some(Self::AdminFullName),
+            (true, false) if shares_network(service, user) => {
+                Some(Self::AdminShortNameOnSharedNetwork)
+            }
+            (false, true) if !stack_of(service).is_empty() => Some(Self::OperatorFullName),
+            _ => None,
+        }
+    }
+}
+
+fn shares_network(a: &Service, b: &Service) -> bool {
+    a.networks()
+        .iter()
+        .any(|network| b.networks().iter().any(|other| other.target == network.target))
 }
 
 fn is_http(route: &HttpRoute) -> bool {
@@ -117,6 +166,7 @@ impl<'a> AuthResolver<'a> {
                     named.push(service);
                 }
             }
+
             for route in effective_routes(service).iter().filter(|route| is_http(route)) {
                 resolver.by_host.entry(route.host.as_str()).or_default().push((service, route));
             }
@@ -137,42 +187,37 @@ impl<'a> AuthResolver<'a> {
             }
             None => self.find_route(service, &address)?,
         };
-        let name = || target.service.spec_name().to_owned();
+
+        let name = target.service.spec_name();
         if let Some(reason) = target.service.spec.as_ref().and_then(unroutable_reason) {
-            return Err(AuthError::Unroutable(name(), reason));
+            return Err(AuthError::Unroutable(name.to_owned(), reason));
         }
+
+        // An operator's service may reach another stack only with a request that any client could
+        // send.
         let is_trusted =
             service.dns_scope.is_none() || stack_of(service) == stack_of(target.service);
-        let routes = effective_routes(target.service).iter().filter(|r| r.port == target.port);
-        let is_public = routes.clone().any(|route| address.is_public(route))
-            && !routes.filter(|r| address.matches_path(r)).any(HttpRoute::restricts_clients);
-        if is_trusted || is_public { Ok(target) } else { Err(AuthError::Denied(name())) }
+        if !is_trusted && !address.is_open_on(target) {
+            return Err(AuthError::Denied(name.to_owned()));
+        }
+        Ok(target)
     }
 
+    /// Returns the closest service that has `name`. Fails if two are equally close.
     fn find_service(&self, user: &Service, name: &str) -> Result<Option<&'a Service>, AuthError> {
-        let name =
-            name.strip_prefix("tasks.").filter(|n| self.by_name.contains_key(*n)).unwrap_or(name);
-        let named = self.by_name.get(name).map_or(&[][..], Vec::as_slice);
-        let shares_network = |other: &Service| {
-            other.networks().iter().any(|a| user.networks().iter().any(|b| a.target == b.target))
+        let name = match name.strip_prefix("tasks.") {
+            Some(service_name) if self.by_name.contains_key(service_name) => service_name,
+            _ => name,
         };
-        let rank = |other: &Service| {
-            let is_full_name = other.spec_name().eq_ignore_ascii_case(name);
-            match (stack_of(other) == stack_of(user), other.dns_scope.is_none()) {
-                (true, _) => Some(u8::from(!is_full_name)),
-                (false, true) if is_full_name => Some(2),
-                (false, true) if shares_network(other) => Some(3),
-                (false, false) if is_full_name && !stack_of(other).is_empty() => Some(4),
-                _ => None,
-            }
-        };
-        let mut ranked: Vec<(u8, &'a Service)> =
-            named.iter().filter_map(|other| Some((rank(other)?, *other))).collect();
+        let Some(named) = self.by_name.get(name) else { return Ok(None) };
+
+        let mut ranked: Vec<(Rank, &'a Service)> =
+            named.iter().filter_map(|other| Some((Rank::of(other, name, user)?, *other))).collect();
         ranked.sort_by_key(|&(rank, other)| (rank, other.spec_name()));
         match ranked.as_slice() {
-            [(first, a), (second, b), ..] if first == second => {
-                Err(AuthError::Ambiguous(a.spec_name().to_owned(), b.spec_name().to_owned()))
-            }
+            [(first_rank, first), (second_rank, second), ..] if first_rank == second_rank => Err(
+                AuthError::Ambiguous(first.spec_name().to_owned(), second.spec_name().to_owned()),
+            ),
             ranked => Ok(ranked.first().map(|(_, other)| *other)),
         }
     }
@@ -183,21 +228,27 @@ impl<'a> AuthResolver<'a> {
         address: &Address<'_>,
     ) -> Result<AuthTarget<'a>, AuthError> {
         let wildcards = parent_domains(&address.host).map(|domain| format!("*.{domain}"));
-        let target = std::iter::once(address.host.clone()).chain(wildcards).find_map(|host| {
-            let routes = self.by_host.get(host.as_str())?.iter().copied();
-            let matching = routes.filter(|(_, route)| address.matches_path(route));
-            let (service, route) = matching.max_by_key(|(_, route)| {
-                let is_exact = route.path_match() == PathMatch::Exact;
-                let has_scheme = route.uses_https_port() == address.is_https;
-                (route.priority, is_exact, route.path.len(), has_scheme)
-            })?;
-            Some(AuthTarget { service, port: route.port })
-        });
-        let target = target.ok_or_else(|| AuthError::NotFound(address.host.clone()))?;
+        let mut hosts = std::iter::once(address.host.clone()).chain(wildcards);
+        let target = hosts
+            .find_map(|host| self.best_route(&host, address))
+            .ok_or_else(|| AuthError::NotFound(address.host.clone()))?;
+
         // An operator can claim any unused host, including the name of a service that is about to be redeployed.
         if target.service.dns_scope.is_some() && stack_of(target.service) != stack_of(user) {
             return Err(AuthError::OperatorHost(target.service.spec_name().to_owned()));
         }
         Ok(target)
+    }
+
+    /// Returns the target of the route for `host` that takes precedence for the path of `address`.
+    fn best_route(&self, host: &str, address: &Address<'_>) -> Option<AuthTarget<'a>> {
+        let matching =
+            self.by_host.get(host)?.iter().filter(|(_, route)| address.matches_path(route));
+        let &(service, route) = matching.max_by_key(|(_, route)| {
+            let is_exact = route.path_match() == PathMatch::Exact;
+            let has_scheme = route.uses_https_port() == address.is_https;
+            (route.priority, is_exact, route.path.len(), has_scheme)
+        })?;
+        Some(AuthTarget { service, port: route.port })
     }
 }

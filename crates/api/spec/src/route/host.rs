@@ -7,10 +7,27 @@ use super::RouteError;
 const MAX_HOST_LEN: usize = 253;
 const MAX_LABEL_LEN: usize = 63;
 
+/// The reason that a host is invalid.
+#[derive(Debug, thiserror::Error)]
+enum HostError {
+    #[error("a host has at most {MAX_HOST_LEN} characters")]
+    TooLong,
+    #[error("not a valid internationalized domain name")]
+    Idna,
+    #[error("a wildcard must be the whole first label, as in *.example.com")]
+    Wildcard,
+    #[error("expected a DNS name such as shop.example.com, or an IP address")]
+    Character,
+    #[error("each label must have 1 to 63 characters, and cannot start or end with '-'")]
+    Label,
+    #[error("not an IP address, and the last label of a DNS name cannot be a number")]
+    NumericLastLabel,
+}
+
 /// Returns the form in which a host is stored and matched: lowercase, in Punycode, and without a trailing dot or brackets.
 /// The result is empty for `*`, which matches every host.
 pub fn canonical_host(text: &str) -> Result<String, RouteError> {
-    let invalid = |reason: &str| RouteError::invalid("host", text, reason);
+    let invalid = |reason: HostError| RouteError::invalid("host", text, reason);
     if matches!(text, "" | "*") {
         return Ok(String::new());
     }
@@ -18,44 +35,47 @@ pub fn canonical_host(text: &str) -> Result<String, RouteError> {
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
+
     let (wildcard, name) = text.strip_prefix("*.").map_or(("", text), |name| ("*.", name));
     // The conversion takes quadratic time. A character has at most four bytes.
     if name.len() > 4 * MAX_HOST_LEN {
-        return Err(invalid("a host has at most 253 characters"));
+        return Err(invalid(HostError::TooLong));
     }
-    let name = match name.is_ascii() {
-        true => name.to_ascii_lowercase(),
-        false => idna::domain_to_ascii(name)
-            .map_err(|_| invalid("not a valid internationalized domain name"))?,
+    let name = if name.is_ascii() {
+        name.to_ascii_lowercase()
+    } else {
+        idna::domain_to_ascii(name).map_err(|_| invalid(HostError::Idna))?
     };
+
     let name = name.strip_suffix('.').unwrap_or(&name);
     check_name(name).map_err(invalid)?;
     let host = format!("{wildcard}{name}");
-    match host.len() {
-        0..=MAX_HOST_LEN => Ok(host),
-        _ => Err(invalid("a host has at most 253 characters")),
+    if host.len() > MAX_HOST_LEN {
+        return Err(invalid(HostError::TooLong));
     }
+    Ok(host)
 }
 
-fn check_name(name: &str) -> Result<(), &'static str> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    let is_label = |label: &str| {
-        (1..=MAX_LABEL_LEN).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-    };
-    let last_label = name.rsplit('.').next().unwrap_or_default();
+fn check_name(name: &str) -> Result<(), HostError> {
     if name.contains('*') {
-        Err("a wildcard must be the whole first label, as in *.example.com")
-    } else if !name.bytes().all(is_allowed) {
-        Err("expected a DNS name such as shop.example.com, or an IP address")
-    } else if !name.split('.').all(is_label) {
-        Err("each label must have 1 to 63 characters, and cannot start or end with '-'")
-    } else if last_label.bytes().all(|byte| byte.is_ascii_digit()) {
-        Err("not an IP address, and the last label of a DNS name cannot be a number")
-    } else {
-        Ok(())
+        return Err(HostError::Wildcard);
     }
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
+        return Err(HostError::Character);
+    }
+    if !name.split('.').all(is_label) {
+        return Err(HostError::Label);
+    }
+
+    let last_label = name.rsplit('.').next().unwrap_or_default();
+    if last_label.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(HostError::NumericLastLabel);
+    }
+    Ok(())
+}
+
+fn is_label(label: &str) -> bool {
+    (1..=MAX_LABEL_LEN).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
 }
 
 /// Returns whether the canonical `pattern` matches `host`, or all of its names if `host` is a wildcard itself.

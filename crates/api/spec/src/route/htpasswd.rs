@@ -54,11 +54,19 @@ pub enum InvalidUsers {
 
 /// Parses the lines of an htpasswd file. Empty lines and comments are skipped.
 pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Vec<Entry>, InvalidUsers> {
-    let lines = lines.into_iter().map(str::trim).zip(1..);
-    let lines = lines.filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
-    let entries = lines.take(MAX_USERS + 1).map(|(line, number)| parse_entry(line, number));
-    let entries = entries.collect::<Result<Vec<_>, _>>()?;
-    if entries.is_empty() || entries.len() > MAX_USERS {
+    let mut entries = Vec::new();
+    for (number, line) in (1..).zip(lines) {
+        let line = line.trim();
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        entries.push(parse_entry(line, number)?);
+        if entries.len() > MAX_USERS {
+            return Err(InvalidUsers::Count);
+        }
+    }
+
+    if entries.is_empty() {
         return Err(InvalidUsers::Count);
     }
     Ok(entries)
@@ -82,6 +90,7 @@ fn algorithm(hash: &str) -> Option<Algorithm> {
         let is_valid = is_encoded(digest.strip_suffix('=')?, 27..=27, b'+');
         return is_valid.then_some(Algorithm::Sha1);
     }
+
     let (id, rest) = hash.strip_prefix('$')?.split_once('$')?;
     let (parameter, digest) = rest.split_once('$')?;
     let is_md5 = is_encoded(parameter, 0..=8, b'.') && is_encoded(digest, 22..=22, b'.');

@@ -56,6 +56,62 @@ pub struct InvalidMiddleware {
     pub reason: String,
 }
 
+/// An invalid value in a field of [`HttpMiddleware`]. A `subject` is a phrase such as `the realm`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidValue {
+    #[error("at most {limit} entries are allowed")]
+    TooManyEntries { limit: usize },
+    #[error("{subject} has {bytes} bytes, but at most {limit} are allowed")]
+    TooLarge { subject: String, bytes: usize, limit: usize },
+    #[error("{subject} must be greater than 0 and at most 24h")]
+    Duration { subject: &'static str },
+    #[error("invalid name {0:?}: expected letters, digits and hyphens")]
+    Token(String),
+    #[error("invalid network {0:?}: expected an IP address or a range such as 10.0.0.0/8")]
+    Network(String),
+    #[error("the number of requests must be at least 1")]
+    NoRequests,
+
+    #[error("invalid pattern {pattern:?}: {cause}")]
+    Pattern { pattern: String, cause: String },
+    #[error(
+        "invalid location {0:?}: expected a URL or an absolute path, with percent-encoding for \
+         spaces and non-ASCII characters"
+    )]
+    Location(String),
+    #[error(
+        "invalid prefix {0:?}: expected a path such as /api, without percent-encoding and without \
+         empty, . or .. segments"
+    )]
+    Prefix(String),
+
+    #[error("specify either a secret or users")]
+    UserSource,
+    #[error(transparent)]
+    Users(#[from] htpasswd::InvalidUsers),
+    #[error("the realm must not contain quotes, backslashes or control characters")]
+    Realm,
+    #[error("invalid address: expected a URL without credentials, such as http://auth:9091/verify")]
+    AuthAddress,
+    #[error("the managers set the service ID and port; specify only the address")]
+    AuthTargetSet,
+    #[error("authentication cannot set the Host header")]
+    AuthSetsHost,
+
+    #[error("at most {MAX_HEADERS} headers are allowed")]
+    TooManyHeaders,
+    #[error("header {0} controls the transfer and cannot be changed")]
+    ProtectedHeader(String),
+    #[error("the value of {0} must not contain control characters")]
+    HeaderValue(String),
+    #[error("the Host header cannot be removed")]
+    HostRemoved,
+    #[error("header {0} is specified more than once")]
+    DuplicateHeader(String),
+}
+
+type Result<T, E = InvalidValue> = std::result::Result<T, E>;
+
 /// The parts of [`HttpForwardAuth::address`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AuthAddress<'a> {
@@ -73,56 +129,66 @@ pub struct AuthAddress<'a> {
 
 /// Checks the middleware of a route in a service spec.
 pub fn validate(middleware: &HttpMiddleware) -> Result<(), InvalidMiddleware> {
-    let m = middleware;
-    let page_bytes = m.maintenance.as_ref().map_or(0, |maintenance| maintenance.page.len());
+    let HttpMiddleware {
+        allow,
+        rate_limit,
+        maintenance,
+        redirects,
+        basic_auth,
+        forward_auth,
+        strip_prefixes,
+        ..
+    } = middleware;
+    let page_bytes = maintenance.as_ref().map_or(0, |maintenance| maintenance.page.len());
+    let reason_bytes = middleware.disabled_reason.len();
+
     let results = [
-        ("allow", check_each(&m.allow, MAX_NETWORKS, |text| parse_network(text).map(drop))),
-        ("rate_limit", m.rate_limit.as_ref().map_or(Ok(()), check_rate_limit)),
+        ("allow", check_each(allow, MAX_NETWORKS, |text| parse_network(text).map(drop))),
+        ("rate_limit", rate_limit.iter().try_for_each(check_rate_limit)),
         ("maintenance", check_size("the page", page_bytes, MAX_PAGE_BYTES)),
-        ("redirects", check_each(&m.redirects, MAX_REDIRECTS, check_redirect)),
-        ("basic_auth", m.basic_auth.as_ref().map_or(Ok(()), check_basic_auth)),
-        ("forward_auth", m.forward_auth.as_ref().map_or(Ok(()), check_forward_auth)),
-        ("strip_prefixes", check_each(&m.strip_prefixes, MAX_PREFIXES, |text| check_prefix(text))),
-        ("add_prefix", check_unless_empty(&m.add_prefix, check_prefix)),
-        ("request_headers", check_headers(&m.request_headers)),
-        ("response_headers", check_headers(&m.response_headers)),
-        ("response_timeout", check_duration("the timeout", m.response_timeout)),
-        ("idle_timeout", check_duration("the timeout", m.idle_timeout)),
-        ("sticky_cookie", check_unless_empty(&m.sticky_cookie, check_token)),
-        ("disabled_reason", check_size("the reason", m.disabled_reason.len(), MAX_VALUE_BYTES)),
+        ("redirects", check_each(redirects, MAX_REDIRECTS, check_redirect)),
+        ("basic_auth", basic_auth.iter().try_for_each(check_basic_auth)),
+        ("forward_auth", forward_auth.iter().try_for_each(check_forward_auth)),
+        ("strip_prefixes", check_each(strip_prefixes, MAX_PREFIXES, |text| check_prefix(text))),
+        ("add_prefix", check_unless_empty(&middleware.add_prefix, check_prefix)),
+        ("request_headers", check_headers(&middleware.request_headers)),
+        ("response_headers", check_headers(&middleware.response_headers)),
+        ("response_timeout", check_duration("the timeout", middleware.response_timeout)),
+        ("idle_timeout", check_duration("the timeout", middleware.idle_timeout)),
+        ("sticky_cookie", check_unless_empty(&middleware.sticky_cookie, check_token)),
+        ("disabled_reason", check_size("the reason", reason_bytes, MAX_VALUE_BYTES)),
     ];
-    results.into_iter().try_for_each(|(field, result)| {
-        result.map_err(|reason| InvalidMiddleware { field, reason })
-    })
+    for (field, result) in results {
+        result.map_err(|error| InvalidMiddleware { field, reason: error.to_string() })?;
+    }
+    Ok(())
 }
 
 /// Parses a network in CIDR notation or a single address.
-pub fn parse_network(text: &str) -> Result<IpNet, String> {
-    let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    network.map(|network| network.trunc()).map_err(|_| {
-        format!("invalid network {text:?}: expected an IP address or a range such as 10.0.0.0/8")
-    })
+pub fn parse_network(text: &str) -> Result<IpNet> {
+    match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+        Ok(network) => Ok(network.trunc()),
+        Err(_) => Err(InvalidValue::Network(text.to_owned())),
+    }
 }
 
 /// Compiles the pattern of a redirect. Character classes are ASCII, as in Go.
-pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
+pub fn compile_pattern(pattern: &str) -> Result<Regex> {
     check_size("the pattern", pattern.len(), MAX_TEXT_BYTES)?;
+
     let mut builder = RegexBuilder::new(pattern);
     builder.unicode(false).size_limit(MAX_REGEX_BYTES).dfa_size_limit(MAX_REGEX_BYTES);
     builder.build().map_err(|error| {
         // A syntax error has several lines, of which the last is the cause.
         let text = error.to_string();
         let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("invalid pattern {pattern:?}: {cause}")
+        InvalidValue::Pattern { pattern: pattern.to_owned(), cause: cause.to_owned() }
     })
 }
 
 /// Parses the address of forward authentication.
-pub fn parse_auth_address(address: &str) -> Result<AuthAddress<'_>, String> {
-    split_address(address).ok_or_else(|| {
-        "invalid address: expected a URL without credentials, such as http://auth:9091/verify"
-            .to_owned()
-    })
+pub fn parse_auth_address(address: &str) -> Result<AuthAddress<'_>> {
+    split_address(address).ok_or(InvalidValue::AuthAddress)
 }
 
 fn split_address(address: &str) -> Option<AuthAddress<'_>> {
@@ -132,6 +198,7 @@ fn split_address(address: &str) -> Option<AuthAddress<'_>> {
         Some((host, port)) => (host, Some(port.parse().ok().filter(|port: &u16| *port != 0)?)),
         None => (authority, None),
     };
+
     let is_valid = matches!(scheme, "http" | "https")
         && address.len() <= MAX_TEXT_BYTES
         && !host.is_empty()
@@ -141,64 +208,62 @@ fn split_address(address: &str) -> Option<AuthAddress<'_>> {
 }
 
 /// Checks that middleware may set or remove the header `name`.
-pub fn check_header_name(name: &str) -> Result<(), String> {
+pub fn check_header_name(name: &str) -> Result<()> {
     check_token(name)?;
     if PROTECTED_HEADERS.iter().any(|protected| protected.eq_ignore_ascii_case(name)) {
-        return Err(format!("header {name} controls the transfer and cannot be changed"));
+        return Err(InvalidValue::ProtectedHeader(name.to_owned()));
     }
     Ok(())
 }
 
-fn check_each<T>(
-    items: &[T],
-    limit: usize,
-    check: impl Fn(&T) -> Result<(), String>,
-) -> Result<(), String> {
+fn check_each<T>(items: &[T], limit: usize, check: impl Fn(&T) -> Result<()>) -> Result<()> {
     if items.len() > limit {
-        return Err(format!("at most {limit} entries are allowed"));
+        return Err(InvalidValue::TooManyEntries { limit });
     }
     items.iter().try_for_each(check)
 }
 
-fn check_unless_empty(text: &str, check: fn(&str) -> Result<(), String>) -> Result<(), String> {
+fn check_unless_empty(text: &str, check: fn(&str) -> Result<()>) -> Result<()> {
     if text.is_empty() { Ok(()) } else { check(text) }
 }
 
-fn check_size(subject: &str, bytes: usize, limit: usize) -> Result<(), String> {
+fn check_size(subject: &str, bytes: usize, limit: usize) -> Result<()> {
     if bytes > limit {
-        return Err(format!("{subject} has {bytes} bytes, but at most {limit} are allowed"));
+        return Err(InvalidValue::TooLarge { subject: subject.to_owned(), bytes, limit });
     }
     Ok(())
 }
 
-fn check_duration(subject: &str, duration: Option<prost_types::Duration>) -> Result<(), String> {
+fn check_duration(subject: &'static str, duration: Option<prost_types::Duration>) -> Result<()> {
     match duration.map(Duration::try_from) {
         None => Ok(()),
         Some(Ok(duration)) if !duration.is_zero() && duration <= MAX_DURATION => Ok(()),
-        Some(_) => Err(format!("{subject} must be greater than 0 and at most 24h")),
+        Some(_) => Err(InvalidValue::Duration { subject }),
     }
 }
 
-fn check_rate_limit(limit: &HttpRateLimit) -> Result<(), String> {
+fn check_rate_limit(limit: &HttpRateLimit) -> Result<()> {
     if limit.requests == 0 {
-        return Err("the number of requests must be at least 1".into());
+        return Err(InvalidValue::NoRequests);
     }
     check_duration("the period", limit.period)
 }
 
-fn check_redirect(redirect: &HttpRedirect) -> Result<(), String> {
+fn check_redirect(redirect: &HttpRedirect) -> Result<()> {
     let location = &redirect.location;
     check_size("the location", location.len(), MAX_TEXT_BYTES)?;
+
     let has_pattern = !redirect.pattern.is_empty();
-    let has_host = |rest: &str| !rest.is_empty() && !rest.starts_with(['/', '?', '#']);
-    let is_url = location.split_once("://").is_some_and(|(_, rest)| has_host(rest));
-    let is_complete = is_url || location.starts_with('/') || has_pattern && location.contains('$');
+    let is_url = location
+        .split_once("://")
+        .is_some_and(|(_, rest)| !rest.is_empty() && !rest.starts_with(['/', '?', '#']));
+    // A group of the pattern may supply the scheme and host.
+    let uses_groups = has_pattern && location.contains('$');
+    let is_complete = is_url || location.starts_with('/') || uses_groups;
     if !is_complete || !location.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!(
-            "invalid location {location:?}: expected a URL or an absolute path, with \
-             percent-encoding for spaces and non-ASCII characters"
-        ));
+        return Err(InvalidValue::Location(location.clone()));
     }
+
     if has_pattern {
         check_pattern(&redirect.pattern)?;
     }
@@ -206,7 +271,7 @@ fn check_redirect(redirect: &HttpRedirect) -> Result<(), String> {
 }
 
 /// Caches the result, because the pattern of one Traefik label is validated for every route that uses it, in any service.
-fn check_pattern(pattern: &str) -> Result<(), String> {
+fn check_pattern(pattern: &str) -> Result<()> {
     thread_local! {
         static VALID: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
     }
@@ -222,79 +287,78 @@ fn check_pattern(pattern: &str) -> Result<(), String> {
     })
 }
 
-fn check_basic_auth(auth: &HttpBasicAuth) -> Result<(), String> {
+fn check_basic_auth(auth: &HttpBasicAuth) -> Result<()> {
     if auth.secret.is_empty() == auth.users.is_empty() {
-        return Err("specify either a secret or users".into());
+        return Err(InvalidValue::UserSource);
     }
     if !auth.users.is_empty() {
-        htpasswd::parse(auth.users.iter().map(String::as_str)).map_err(|e| e.to_string())?;
+        htpasswd::parse(auth.users.iter().map(String::as_str))?;
     }
+
     check_size("the realm", auth.realm.len(), MAX_TEXT_BYTES)?;
     if auth.realm.contains(|c: char| c.is_control() || c == '"' || c == '\\') {
-        return Err("the realm must not contain quotes, backslashes or control characters".into());
+        return Err(InvalidValue::Realm);
     }
     check_unless_empty(&auth.user_header, check_identity_header)
 }
 
-fn check_forward_auth(auth: &HttpForwardAuth) -> Result<(), String> {
+fn check_forward_auth(auth: &HttpForwardAuth) -> Result<()> {
     parse_auth_address(&auth.address)?;
     if !auth.service_id.is_empty() || auth.port != 0 {
-        return Err("the managers set the service ID and port; specify only the address".into());
+        return Err(InvalidValue::AuthTargetSet);
     }
     check_each(&auth.response_headers, MAX_HEADERS, |name| check_identity_header(name))
 }
 
 /// Checks the name of a header that authentication removes from every request.
-fn check_identity_header(name: &str) -> Result<(), String> {
+fn check_identity_header(name: &str) -> Result<()> {
     if name.eq_ignore_ascii_case("host") {
-        return Err("authentication cannot set the Host header".into());
+        return Err(InvalidValue::AuthSetsHost);
     }
     check_header_name(name)
 }
 
 /// Accepts only normalized paths, because requests are compared and forwarded in that form.
-fn check_prefix(prefix: &str) -> Result<(), String> {
+fn check_prefix(prefix: &str) -> Result<()> {
     check_size("the prefix", prefix.len(), MAX_TEXT_BYTES)?;
     let is_valid = prefix.starts_with('/')
         && prefix.bytes().all(is_path_byte)
         && !prefix.contains("//")
         && !prefix.split('/').any(|segment| matches!(segment, "." | ".."));
     if !is_valid {
-        return Err(format!(
-            "invalid prefix {prefix:?}: expected a path such as /api, without percent-encoding \
-             and without empty, . or .. segments"
-        ));
+        return Err(InvalidValue::Prefix(prefix.to_owned()));
     }
     Ok(())
 }
 
-fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), String> {
+fn check_headers(headers: &BTreeMap<String, String>) -> Result<()> {
     if headers.len() > MAX_HEADERS {
-        return Err(format!("at most {MAX_HEADERS} headers are allowed"));
+        return Err(InvalidValue::TooManyHeaders);
     }
+
     let mut names = BTreeSet::new();
     for (name, value) in headers {
         check_header_name(name)?;
         check_size(&format!("the value of {name}"), value.len(), MAX_VALUE_BYTES)?;
         if value.contains(|c: char| c.is_control() && c != '\t') {
-            return Err(format!("the value of {name} must not contain control characters"));
+            return Err(InvalidValue::HeaderValue(name.clone()));
         }
         if name.eq_ignore_ascii_case("host") && value.is_empty() {
-            return Err("the Host header cannot be removed".into());
+            return Err(InvalidValue::HostRemoved);
         }
         if !names.insert(name.to_ascii_lowercase()) {
-            return Err(format!("header {name} is specified more than once"));
+            return Err(InvalidValue::DuplicateHeader(name.clone()));
         }
     }
     Ok(())
 }
 
 /// Checks a header or cookie name (RFC 9110, section 5.6.2).
-fn check_token(name: &str) -> Result<(), String> {
+fn check_token(name: &str) -> Result<()> {
     check_size("the name", name.len(), MAX_NAME_BYTES)?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     if name.is_empty() || !name.bytes().all(is_allowed) {
-        return Err(format!("invalid name {name:?}: expected letters, digits and hyphens"));
+        return Err(InvalidValue::Token(name.to_owned()));
     }
     Ok(())
 }

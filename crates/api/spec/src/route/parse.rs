@@ -48,39 +48,48 @@ pub fn parse_selector(text: &str) -> Result<impl Fn(&HttpRoute) -> bool + use<>,
     let mut wanted = parse_fields(text)?;
     wanted.host = canonical_host(&wanted.host)?;
     canonical_path(&wanted.path, wanted.path_match())?;
-    Ok(move |route: &HttpRoute| {
-        let has_header = |(name, value): (&String, &String)| {
-            route.headers.get(&name.to_ascii_lowercase()) == Some(value)
-        };
-        let choices = [
-            (wanted.path_match, route.path_match),
-            (wanted.protocol, route.protocol),
-            (wanted.scheme, route.scheme),
-            (wanted.priority, route.priority),
-        ];
-        route.host == wanted.host
-            && canonical_path(&wanted.path, route.path_match()).is_ok_and(|p| p == route.path)
-            && (wanted.port == 0 || wanted.port == route.port)
-            && choices.iter().all(|(wanted, actual)| *wanted == 0 || wanted == actual)
-            && wanted.headers.iter().all(has_header)
-    })
+    Ok(move |route: &HttpRoute| is_selected(route, &wanted))
+}
+
+fn is_selected(route: &HttpRoute, wanted: &HttpRoute) -> bool {
+    // Zero means that the selector does not set the property.
+    let choices = [
+        (wanted.path_match, route.path_match),
+        (wanted.protocol, route.protocol),
+        (wanted.scheme, route.scheme),
+        (wanted.priority, route.priority),
+    ];
+
+    route.host == wanted.host
+        && canonical_path(&wanted.path, route.path_match()).is_ok_and(|path| path == route.path)
+        && (wanted.port == 0 || wanted.port == route.port)
+        && choices.iter().all(|(wanted, actual)| *wanted == 0 || wanted == actual)
+        && wanted
+            .headers
+            .iter()
+            .all(|(name, value)| route.headers.get(&name.to_ascii_lowercase()) == Some(value))
 }
 
 /// Parses `NAME:VALUE`.
 pub fn parse_header(text: &str) -> Result<(String, String), RouteError> {
-    let invalid = || RouteError::invalid("header", text, "expected NAME:VALUE");
-    let (name, value) = text.split_once(':').ok_or_else(invalid)?;
+    let Some((name, value)) = text.split_once(':') else {
+        return Err(RouteError::invalid("header", text, "expected NAME:VALUE"));
+    };
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// Parses a number of requests per period, such as `100/s` or `20/5m`.
 pub fn parse_rate(text: &str) -> Result<(u32, prost_types::Duration), RouteError> {
-    let parsed = text.split_once('/').and_then(|(requests, period)| {
-        let period = duration::parse(period).or_else(|_| duration::parse(&format!("1{period}")));
-        Some((requests.parse().ok()?, time::to_proto(period.ok()?)))
-    });
     let reason = "expected REQUESTS/PERIOD, such as 100/s or 20/5m";
-    parsed.ok_or_else(|| RouteError::invalid("rate limit", text, reason))
+    let invalid = || RouteError::invalid("rate limit", text, reason);
+
+    let (requests, period) = text.split_once('/').ok_or_else(invalid)?;
+    let requests = requests.parse().map_err(|_| invalid())?;
+    // A bare unit such as `s` stands for `1s`.
+    let period = duration::parse(period)
+        .or_else(|_| duration::parse(&format!("1{period}")))
+        .map_err(|_| invalid())?;
+    Ok((requests, time::to_proto(period)))
 }
 
 /// Parses the name of a sticky cookie. A boolean is rejected, because `false` would enable the cookie.
@@ -102,6 +111,7 @@ fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
     if is_boolean(text) {
         return Err(invalid(SYNTAX));
     }
+
     let (scheme, rest) = match text.split_once("://") {
         None => (RouteScheme::Redirect, text),
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => (RouteScheme::Http, rest),
@@ -110,6 +120,7 @@ fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
         }
         Some(_) => return Err(invalid(SYNTAX)),
     };
+
     let (address, port) = match rest.rsplit_once(':').filter(|(_, port)| !port.contains(']')) {
         Some((_, port)) if port.contains('/') => {
             return Err(invalid("the container port follows the path, as in example.com/api:8080"));
@@ -117,9 +128,11 @@ fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
         Some((address, port)) => (address, parse_port(port)?),
         None => (rest, 0),
     };
+
     if port == DEFAULT_HTTPS_PORT && scheme == RouteScheme::Redirect && text.contains("://") {
         return Err(invalid(PUBLIC_PORT));
     }
+
     let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
     // An unset variable in `${HOST}:80` must not result in a route for every host.
     if host.is_empty() {
@@ -128,8 +141,13 @@ fn split_short(text: &str) -> Result<HttpRoute, RouteError> {
     if (host.contains(':') && !host.starts_with('[')) || text.contains(char::is_whitespace) {
         return Err(invalid(SYNTAX));
     }
-    let (host, path) = (host.to_owned(), path.to_owned());
-    Ok(HttpRoute { host, path, port, scheme: scheme.into(), ..HttpRoute::default() })
+    Ok(HttpRoute {
+        host: host.to_owned(),
+        path: path.to_owned(),
+        port,
+        scheme: scheme.into(),
+        ..HttpRoute::default()
+    })
 }
 
 fn parse_port(text: &str) -> Result<u32, RouteError> {
@@ -138,23 +156,20 @@ fn parse_port(text: &str) -> Result<u32, RouteError> {
 }
 
 fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
-    let fields = mount::split_fields(text).map_err(|error| RouteError(error.to_string()))?;
+    let fields = mount::split_fields(text).map_err(RouteError::Fields)?;
+
     let mut route = HttpRoute::default();
     let mut seen = BTreeSet::new();
     for (index, field) in fields.iter().enumerate() {
-        let is_key = |key: &str| key.bytes().all(|b| b.is_ascii_alphabetic() || b"-_".contains(&b));
-        let (key, value) = match field.split_once('=').filter(|(key, _)| is_key(key)) {
-            Some(pair) => pair,
-            None if index == 0 => {
-                route = split_short(field)?;
-                let is_http = route.scheme() == RouteScheme::Http;
-                let set = [("path", !route.path.is_empty()), ("port", route.port != 0)];
-                let set = set.into_iter().chain([("host", true), ("scheme", is_http)]);
-                seen.extend(set.filter_map(|(key, is_set)| is_set.then_some(key)));
-                continue;
+        let Some((key, value)) = field.split_once('=').filter(|(key, _)| is_key(key)) else {
+            if index > 0 {
+                return Err(RouteError::invalid("field", field, FIELD_SYNTAX));
             }
-            None => return Err(RouteError::invalid("field", field, FIELD_SYNTAX)),
+            route = split_short(field)?;
+            seen = keys_of_short_syntax(&route);
+            continue;
         };
+
         if !seen.insert(key) && !REPEATABLE_KEYS.split(' ').any(|other| other == key) {
             return Err(RouteError::invalid("field", key, "specified more than once"));
         }
@@ -163,15 +178,35 @@ fn parse_fields(text: &str) -> Result<HttpRoute, RouteError> {
         }
         set_field(&mut route, key, value)?;
     }
+
     for (key, required) in DEPENDENT_KEYS {
         if seen.contains(key) && !seen.contains(required) {
             return Err(RouteError::invalid("field", key, format!("requires {required}")));
         }
     }
-    match seen.contains("host") {
-        true => Ok(route),
-        false => Err(RouteError("the host is missing: use host=* to match every host".into())),
+    if !seen.contains("host") {
+        return Err(RouteError::MissingHost);
     }
+    Ok(route)
+}
+
+fn is_key(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphabetic() || b"-_".contains(&byte))
+}
+
+/// Returns the keys that the short syntax has set, and that later fields must not repeat.
+fn keys_of_short_syntax(route: &HttpRoute) -> BTreeSet<&'static str> {
+    let mut keys = BTreeSet::from(["host"]);
+    if !route.path.is_empty() {
+        keys.insert("path");
+    }
+    if route.port != 0 {
+        keys.insert("port");
+    }
+    if route.scheme() == RouteScheme::Http {
+        keys.insert("scheme");
+    }
+    keys
 }
 
 fn set_field(route: &mut HttpRoute, key: &str, value: &str) -> Result<(), RouteError> {
@@ -195,46 +230,48 @@ fn set_field(route: &mut HttpRoute, key: &str, value: &str) -> Result<(), RouteE
     Ok(())
 }
 
-fn set_middleware(m: &mut HttpMiddleware, key: &str, value: &str) -> Result<(), RouteError> {
+fn set_middleware(spec: &mut HttpMiddleware, key: &str, value: &str) -> Result<(), RouteError> {
     let text = value.to_owned();
-    let boolean = || choice(key, value, &[("true", true), ("false", false)]);
-    let timeout = || {
-        let parsed = duration::parse(value).map(time::to_proto);
-        parsed.map(Some).map_err(|error| RouteError(format!("{key}: {error}")))
-    };
     match key {
-        "allow" => m.allow.push(text),
+        "allow" => spec.allow.push(text),
         "rate-limit" => {
-            let (limit, (requests, period)) =
-                (m.rate_limit.get_or_insert_default(), parse_rate(value)?);
-            (limit.requests, limit.period) = (requests, Some(period));
+            let (requests, period) = parse_rate(value)?;
+            let limit = spec.rate_limit.get_or_insert_default();
+            limit.requests = requests;
+            limit.period = Some(period);
         }
-        "rate-limit-burst" => m.rate_limit.get_or_insert_default().burst = integer(key, value)?,
-        "maintenance" => m.maintenance = boolean()?.then(Default::default),
-        "redirect" => m.redirects.push(HttpRedirect { location: text, ..Default::default() }),
-        "redirect-pattern" => last_redirect(m, key)?.pattern = text,
-        "redirect-permanent" => last_redirect(m, key)?.permanent = boolean()?,
-        "basic-auth-secret" => m.basic_auth.get_or_insert_default().secret = text,
-        "basic-auth-user" => m.basic_auth.get_or_insert_default().users.push(text),
-        "basic-auth-realm" => m.basic_auth.get_or_insert_default().realm = text,
+        "rate-limit-burst" => spec.rate_limit.get_or_insert_default().burst = integer(key, value)?,
+        "maintenance" => spec.maintenance = boolean(key, value)?.then(Default::default),
+
+        "redirect" => spec.redirects.push(HttpRedirect { location: text, ..Default::default() }),
+        "redirect-pattern" => last_redirect(spec, key)?.pattern = text,
+        "redirect-permanent" => last_redirect(spec, key)?.permanent = boolean(key, value)?,
+
+        "basic-auth-secret" => spec.basic_auth.get_or_insert_default().secret = text,
+        "basic-auth-user" => spec.basic_auth.get_or_insert_default().users.push(text),
+        "basic-auth-realm" => spec.basic_auth.get_or_insert_default().realm = text,
         "basic-auth-remove-header" => {
-            m.basic_auth.get_or_insert_default().remove_header = boolean()?;
+            spec.basic_auth.get_or_insert_default().remove_header = boolean(key, value)?;
         }
-        "basic-auth-user-header" => m.basic_auth.get_or_insert_default().user_header = text,
-        "forward-auth" => m.forward_auth.get_or_insert_default().address = text,
-        "forward-auth-header" => m.forward_auth.get_or_insert_default().response_headers.push(text),
-        "strip-prefix" => m.strip_prefixes.push(text),
-        "add-prefix" => m.add_prefix = text,
-        "request-header" => insert_header(&mut m.request_headers, value)?,
-        "response-header" => insert_header(&mut m.response_headers, value)?,
-        "compress" => m.compress = boolean()?,
+        "basic-auth-user-header" => spec.basic_auth.get_or_insert_default().user_header = text,
+        "forward-auth" => spec.forward_auth.get_or_insert_default().address = text,
+        "forward-auth-header" => {
+            spec.forward_auth.get_or_insert_default().response_headers.push(text);
+        }
+
+        "strip-prefix" => spec.strip_prefixes.push(text),
+        "add-prefix" => spec.add_prefix = text,
+        "request-header" => insert_header(&mut spec.request_headers, value)?,
+        "response-header" => insert_header(&mut spec.response_headers, value)?,
+        "compress" => spec.compress = boolean(key, value)?,
         "max-body" => {
-            let bytes = size::parse_ram(value).map_err(|e| RouteError(format!("{key}: {e}")))?;
-            m.max_body_bytes = bytes.unsigned_abs();
+            let bytes = size::parse_ram(value)
+                .map_err(|source| RouteError::Size { key: key.to_owned(), source })?;
+            spec.max_body_bytes = bytes.unsigned_abs();
         }
-        "response-timeout" => m.response_timeout = timeout()?,
-        "idle-timeout" => m.idle_timeout = timeout()?,
-        "sticky-cookie" => m.sticky_cookie = parse_cookie_name(value)?,
+        "response-timeout" => spec.response_timeout = Some(timeout(key, value)?),
+        "idle-timeout" => spec.idle_timeout = Some(timeout(key, value)?),
+        "sticky-cookie" => spec.sticky_cookie = parse_cookie_name(value)?,
         _ => return Err(RouteError::invalid("field", key, KEYS)),
     }
     Ok(())
@@ -244,8 +281,10 @@ fn last_redirect<'a>(
     middleware: &'a mut HttpMiddleware,
     key: &str,
 ) -> Result<&'a mut HttpRedirect, RouteError> {
-    let missing = || RouteError::invalid("field", key, "must follow the field redirect");
-    middleware.redirects.last_mut().ok_or_else(missing)
+    middleware
+        .redirects
+        .last_mut()
+        .ok_or_else(|| RouteError::invalid("field", key, "must follow the field redirect"))
 }
 
 fn insert_header(headers: &mut BTreeMap<String, String>, text: &str) -> Result<(), RouteError> {
@@ -256,14 +295,25 @@ fn insert_header(headers: &mut BTreeMap<String, String>, text: &str) -> Result<(
     }
 }
 
+fn boolean(key: &str, value: &str) -> Result<bool, RouteError> {
+    choice(key, value, &[("true", true), ("false", false)])
+}
+
+fn timeout(key: &str, value: &str) -> Result<prost_types::Duration, RouteError> {
+    duration::parse(value)
+        .map(time::to_proto)
+        .map_err(|source| RouteError::Duration { key: key.to_owned(), source })
+}
+
 fn integer<T: std::str::FromStr>(key: &str, value: &str) -> Result<T, RouteError> {
     value.parse().map_err(|_| RouteError::invalid(key, value, "expected a 32-bit integer"))
 }
 
 fn choice<T: Copy>(key: &str, value: &str, choices: &[(&str, T)]) -> Result<T, RouteError> {
-    let selected = choices.iter().find(|(name, _)| *name == value).map(|(_, choice)| *choice);
-    selected.ok_or_else(|| {
-        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-        RouteError::invalid(key, value, format!("must be one of {}", names.join(", ")))
-    })
+    if let Some((_, choice)) = choices.iter().find(|(name, _)| *name == value) {
+        return Ok(*choice);
+    }
+
+    let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+    Err(RouteError::invalid(key, value, format!("must be one of {}", names.join(", "))))
 }

@@ -7,7 +7,7 @@ use super::RouteError;
 use super::middleware::parse_network;
 
 /// Maximum number of constraints, and of trusted networks.
-const MAX_LIST_ENTRIES: usize = 256;
+pub(super) const MAX_LIST_ENTRIES: usize = 256;
 
 /// Validates the settings, and converts the trusted proxies to CIDR notation.
 pub fn canonicalize_settings(settings: &mut HttpSettings) -> Result<(), RouteError> {
@@ -16,18 +16,17 @@ pub fn canonicalize_settings(settings: &mut HttpSettings) -> Result<(), RouteErr
         return Err(RouteError::invalid("port", &port.to_string(), "expected 1 to 65535"));
     }
     if http == https {
-        return Err(RouteError(format!("HTTP and HTTPS cannot both use port {http}")));
+        return Err(RouteError::SamePorts(http));
     }
+
     if settings.constraints.len().max(settings.trusted_proxies.len()) > MAX_LIST_ENTRIES {
-        return Err(RouteError(format!(
-            "at most {MAX_LIST_ENTRIES} constraints and trusted proxies are allowed"
-        )));
+        return Err(RouteError::TooManySettings);
     }
     for text in &settings.constraints {
-        Constraint::parse_satisfiable(text).map_err(|error| RouteError(error.to_string()))?;
+        Constraint::parse_satisfiable(text).map_err(RouteError::Constraint)?;
     }
     for text in &mut settings.trusted_proxies {
-        let network = parse_network(text).map_err(|e| RouteError(format!("trusted proxy: {e}")))?;
+        let network = parse_network(text).map_err(RouteError::TrustedProxy)?;
         *text = network.to_string();
     }
     Ok(())

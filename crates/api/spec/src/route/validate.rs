@@ -15,15 +15,11 @@ use super::{
 };
 
 /// Maximum number of headers that a route matches, as in Gateway API.
-const MAX_HEADER_MATCHES: usize = 16;
+pub(super) const MAX_HEADER_MATCHES: usize = 16;
 const MAX_HEADER_NAME_LEN: usize = 256;
 const MAX_HEADER_VALUE_LEN: usize = 4096;
 /// A well-formed password hash.
 const PLACEHOLDER_HASH: &str = "{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA=";
-
-fn error(message: &str) -> RouteError {
-    RouteError(message.to_owned())
-}
 
 /// Applies the defaults to a route, converts it to its canonical form and validates it.
 pub fn canonicalize(route: &mut HttpRoute) -> Result<(), RouteError> {
@@ -32,29 +28,35 @@ pub fn canonicalize(route: &mut HttpRoute) -> Result<(), RouteError> {
         && RouteScheme::try_from(route.scheme).is_ok()
         && route.certificate.iter().all(|c| CertificateIssuer::try_from(c.issuer).is_ok());
     if !is_known {
-        return Err(error("unknown path match, protocol, scheme or certificate issuer"));
+        return Err(RouteError::UnknownEnumValue);
     }
+
     route.host = canonical_host(&route.host)?;
     route.path = canonical_path(&route.path, route.path_match())?;
     if route.path == "/" && route.path_match() == PathMatch::StringPrefix {
         route.set_path_match(PathMatch::Prefix);
     }
+
     route.headers = canonical_headers(&route.headers)?;
     match route.port {
         0 => route.port = DEFAULT_PORT,
         1..=65535 => {}
         port => return Err(invalid_port(&port.to_string())),
     }
+
     route.certificate.take_if(|certificate| *certificate == RouteCertificate::default());
     route.certificate.iter_mut().try_for_each(canonicalize_certificate)?;
     if route.certificate.is_some() && route.scheme() == RouteScheme::Http {
-        return Err(error("a route that is only served over HTTP cannot have a certificate"));
+        return Err(RouteError::CertificateWithoutHttps);
     }
+
     route.middleware.take_if(|middleware| *middleware == HttpMiddleware::default());
     route.middleware.iter().try_for_each(check_middleware)?;
+
     for secret in route.secret_names() {
-        name::validate_secret_or_config(secret).map_err(|e| RouteError(format!("secret: {e}")))?;
+        name::validate_secret_or_config(secret).map_err(RouteError::SecretName)?;
     }
+
     match route.protocol() {
         BackendProtocol::TlsPassthrough => check_passthrough(route),
         BackendProtocol::Http | BackendProtocol::H2c => Ok(()),
@@ -68,7 +70,7 @@ fn check_middleware(middleware: &HttpMiddleware) -> Result<(), RouteError> {
     for line in users.filter(|line| credentials::is_redacted(line)) {
         *line = line.replace(REDACTED, PLACEHOLDER_HASH);
     }
-    super::middleware::validate(&complete).map_err(|error| RouteError(error.to_string()))
+    super::middleware::validate(&complete).map_err(RouteError::Middleware)
 }
 
 pub(super) fn invalid_port(text: &str) -> RouteError {
@@ -78,30 +80,25 @@ pub(super) fn invalid_port(text: &str) -> RouteError {
 /// Like [`canonicalize`] for the routes of a service, which must also be within the limits and must not conflict.
 pub fn canonicalize_all(routes: &mut [HttpRoute]) -> Result<(), RouteError> {
     if routes.len() > MAX_ROUTES_PER_SERVICE {
-        let count = routes.len();
-        return Err(RouteError(format!(
-            "{count} routes exceed the limit of {MAX_ROUTES_PER_SERVICE}: use a wildcard host"
-        )));
+        return Err(RouteError::TooManyRoutes(routes.len()));
     }
     let bytes: usize = routes.iter().map(Message::encoded_len).sum();
     if bytes > MAX_ROUTE_BYTES_PER_SERVICE {
-        return Err(RouteError(format!(
-            "the routes total {bytes} bytes, which exceeds the limit of \
-             {MAX_ROUTE_BYTES_PER_SERVICE}"
-        )));
+        return Err(RouteError::RoutesTooLarge(bytes));
     }
+
     for route in routes.iter_mut() {
         canonicalize(route).map_err(|error| {
             let mut name = route.name().escape_debug().to_string();
             swarm_api::sanitize::truncate_middle(&mut name, 120);
-            RouteError(format!("route {name}: {error}"))
+            RouteError::InRoute { name, error: Box::new(error) }
         })?;
     }
+
     for (index, route) in routes.iter().enumerate() {
         let mut earlier = routes[..index].iter();
         if let Some(reason) = earlier.find_map(|other| RouteIndex::incompatibility(route, other)) {
-            let name = route.name();
-            return Err(RouteError(format!("route {name} conflicts with another route: {reason}")));
+            return Err(RouteError::Conflict { name: route.name(), reason });
         }
     }
     Ok(())
@@ -125,8 +122,9 @@ fn canonical_headers(
     headers: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, RouteError> {
     if headers.len() > MAX_HEADER_MATCHES {
-        return Err(RouteError(format!("a route can match at most {MAX_HEADER_MATCHES} headers")));
+        return Err(RouteError::TooManyHeaders);
     }
+
     let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     let mut canonical = BTreeMap::new();
     for (name, value) in headers {
@@ -157,35 +155,43 @@ fn canonicalize_certificate(certificate: &mut RouteCertificate) -> Result<(), Ro
             Ok(())
         }
         CertificateIssuer::Auto | CertificateIssuer::Secret => {
-            Err(error("the secret with the certificate is required"))
+            Err(RouteError::MissingCertificateSecret)
         }
-        _ if has_secret || has_key => {
-            Err(error("a certificate comes from either an issuer or a secret, but not both"))
-        }
+        _ if has_secret || has_key => Err(RouteError::IssuerAndSecret),
         _ => Ok(()),
     }
 }
 
 /// Rejects the settings that require the proxy to read the request.
 fn check_passthrough(route: &HttpRoute) -> Result<(), RouteError> {
-    let reject = |reason: &str| Err(RouteError(format!("a TLS passthrough route {reason}")));
-    let HttpMiddleware { allow, idle_timeout, disabled_reason, .. } =
-        route.middleware.clone().unwrap_or_default();
-    let supported = HttpMiddleware { allow, idle_timeout, disabled_reason, ..Default::default() };
     if route.host.is_empty() || route.host.parse::<std::net::IpAddr>().is_ok() {
-        reject("requires a DNS name as its host, because it is selected by SNI")
-    } else if route.path != "/"
-        || route.path_match() != PathMatch::Prefix
-        || !route.headers.is_empty()
-    {
-        reject("cannot match a path or headers, because the requests are encrypted")
-    } else if !matches!(route.scheme(), RouteScheme::Redirect | RouteScheme::Https) {
-        reject("cannot be served over HTTP: use the scheme redirect or https")
-    } else if route.certificate.is_some() {
-        reject("cannot have a certificate, because the task provides it")
-    } else if route.middleware.as_ref().is_some_and(|middleware| *middleware != supported) {
-        reject("supports only an allow list and an idle timeout: the requests are encrypted")
-    } else {
-        Ok(())
+        return Err(RouteError::Passthrough(
+            "requires a DNS name as its host, because it is selected by SNI",
+        ));
     }
+    if route.path != "/" || route.path_match() != PathMatch::Prefix || !route.headers.is_empty() {
+        return Err(RouteError::Passthrough(
+            "cannot match a path or headers, because the requests are encrypted",
+        ));
+    }
+    if !matches!(route.scheme(), RouteScheme::Redirect | RouteScheme::Https) {
+        return Err(RouteError::Passthrough(
+            "cannot be served over HTTP: use the scheme redirect or https",
+        ));
+    }
+    if route.certificate.is_some() {
+        return Err(RouteError::Passthrough(
+            "cannot have a certificate, because the task provides it",
+        ));
+    }
+
+    let Some(middleware) = &route.middleware else { return Ok(()) };
+    let HttpMiddleware { allow, idle_timeout, disabled_reason, .. } = middleware.clone();
+    let supported = HttpMiddleware { allow, idle_timeout, disabled_reason, ..Default::default() };
+    if *middleware != supported {
+        return Err(RouteError::Passthrough(
+            "supports only an allow list and an idle timeout: the requests are encrypted",
+        ));
+    }
+    Ok(())
 }

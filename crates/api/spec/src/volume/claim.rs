@@ -37,15 +37,17 @@ pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim
     if service.is_global() {
         return Vec::new();
     }
-    let claim = |mount: &'a Mount| {
-        let name = volume_name(service, mount, slot)?;
+
+    let mut claims = Vec::new();
+    for mount in named_mounts(spec).filter(|mount| is_persistent_and_local(mount)) {
+        let Some(name) = volume_name(service, mount, slot) else { continue };
         let is_per_slot = is_template(mount)
             && volume_name(service, mount, slot.wrapping_add(1)).is_some_and(|next| next != name);
         let is_exclusive =
             is_per_slot || runs_one_task(service) || mount::is_exclusive_writer(mount);
-        Some(Claim { name, mount, is_exclusive })
-    };
-    named_mounts(spec).filter(|mount| is_persistent_and_local(mount)).filter_map(claim).collect()
+        claims.push(Claim { name, mount, is_exclusive });
+    }
+    claims
 }
 
 /// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an invalid template.
@@ -53,8 +55,11 @@ pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String
     if !is_template(mount) {
         return Some(mount.source.clone());
     }
-    let [first, second] = ["a", "b"].map(|unknown| expand(service, mount, slot, unknown));
-    first.filter(|name| second.as_ref() == Some(name))
+
+    // The name is independent of the unknown values if two different guesses give the same result.
+    let first = expand(service, mount, slot, "a")?;
+    let second = expand(service, mount, slot, "b")?;
+    (first == second).then_some(first)
 }
 
 /// Returns a mount through which the service can use the volume `name`, in any slot and on any node.
@@ -69,11 +74,18 @@ fn can_expand_to(service: &Service, mount: &Mount, name: &str) -> bool {
     if !is_template(mount) {
         return mount.source == name;
     }
+
+    candidate_slots(name).any(|slot| {
+        expand(service, mount, slot, WILDCARD).is_some_and(|pattern| matches(&pattern, name))
+    })
+}
+
+/// Returns the slots that may have produced `name`: the numbers in it, and slot 1.
+fn candidate_slots(name: &str) -> impl Iterator<Item = u64> {
     let numbers = name.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
     // The slot may be adjacent to other digits, as in `pg16{{.Task.Slot}}`.
     let suffixes = numbers.flat_map(|digits| (0..digits.len()).map(move |start| &digits[start..]));
-    let mut slots = suffixes.take(MAX_SLOT_CANDIDATES).filter_map(|n| n.parse().ok()).chain([1]);
-    slots.any(|slot| expand(service, mount, slot, WILDCARD).is_some_and(|p| matches(&p, name)))
+    suffixes.take(MAX_SLOT_CANDIDATES).filter_map(|digits| digits.parse().ok()).chain([1])
 }
 
 /// Maximum number of slot numbers tried per name.

@@ -89,11 +89,13 @@ pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>,
     if let Some(key) = keys.find(|key| !BACKUP_LABELS.contains(&key.as_str())) {
         return Err(PolicyError::UnknownLabel(key.clone()));
     }
+
     let get = |key: &str| labels.get(key).cloned();
     let before = get(BEFORE_LABEL).unwrap_or_default();
     if before.len() > MAX_COMMAND_LEN {
         return Err(PolicyError::CommandTooLong);
     }
+
     let schedule = get(SCHEDULE_LABEL);
     let default_verify = schedule.as_ref().map(|_| DEFAULT_VERIFY_SCHEDULE.to_owned());
     Ok(Some(BackupPolicy {
@@ -123,6 +125,7 @@ pub fn parse_retention(text: &str) -> Result<BackupRetention, PolicyError> {
         };
         *field = count.parse().map_err(|_| invalid())?;
     }
+
     // A policy that keeps nothing would delete the backup that was just created.
     if retention == BackupRetention::default() { Err(invalid()) } else { Ok(retention) }
 }
