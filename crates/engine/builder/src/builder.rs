@@ -43,15 +43,14 @@ impl Builder {
         git: GitClient,
         cache_mount_dir: PathBuf,
     ) -> Self {
-        let (empty_steps, cache_mount_locks) = (EmptyStepCache::default(), Mutex::default());
         Self {
             inner: Arc::new(BuilderState {
                 engine,
                 containers,
                 git,
                 cache_mount_dir,
-                empty_steps,
-                cache_mount_locks,
+                empty_steps: EmptyStepCache::default(),
+                cache_mount_locks: Mutex::default(),
             }),
         }
     }
@@ -93,25 +92,23 @@ impl Builder {
         override_stages_with_contexts(&mut dockerfile, &request);
         let global_args = GlobalArgs::new(&dockerfile, &request.build_args, &platform)?;
         let plan = plan_stages(&dockerfile, &request, &global_args)?;
-        let source_date_epoch = global_args.source_date_epoch().map_err(BuildError::Rejected)?;
+        let source_date_epoch = global_args.source_date_epoch().map_err(BuildError::rejected)?;
+
         let images = self.inner.engine.images();
         if images.check_disk_space().is_err() {
             // Free disk space for this build by clearing the build cache.
             self.trim_cache(0).await?;
             images.check_disk_space()?;
         }
+
         if request.dialect.is_classic() {
             expire_steps_without_image(images).await?;
         }
-        let image_steps = || Cache::steps_from_images(images, &request.cache_from);
-        let cache = match () {
-            () if request.no_cache => Cache::Disabled,
-            () if request.cache_from.is_empty() => Cache::Local,
-            () if request.use_local_cache => Cache::ImagesAndLocal(image_steps().await),
-            () => Cache::Images(image_steps().await),
-        };
+        let cache = select_cache(images, &request).await;
+
         let unused_args = global_args.unused_build_args(&dockerfile, &request.unset_build_args);
-        let step_count = |index: usize| 1 + dockerfile.stages[index].steps.len();
+        let total_steps =
+            plan.stages.iter().map(|stage| step_count(&dockerfile, stage.index)).sum();
         let stages: BTreeMap<usize, _> =
             plan.stages.iter().map(|stage| (stage.index, watch::Sender::new(None))).collect();
         let unplanned = (0..dockerfile.stages.len()).filter(|index| !stages.contains_key(index));
@@ -120,7 +117,7 @@ impl Builder {
             lease: Arc::new(images.create_lease()),
             source_date_epoch,
             started_at: unix_now(),
-            total_steps: plan.stages.iter().map(|stage| step_count(stage.index)).sum(),
+            total_steps,
             target: plan.target,
             metadata_size: Mutex::default(),
             lazy_stages: unplanned.map(|index| (index, OnceCell::new())).collect(),
@@ -133,14 +130,15 @@ impl Builder {
             cache,
             dockerfile,
         });
+
         let state = build_stages(&session, plan.stages, events).await?;
         if !unused_args.is_empty() {
             let message =
                 format!("One or more build-args [{}] were not consumed", unused_args.join(" "));
-            let (position, kind) =
-                (Position { stage: plan.target, step: 0 }, EventKind::Warning(message));
-            let _ = events.send(Event { position, kind }).await;
+            let position = Position { stage: plan.target, step: 0 };
+            let _ = events.send(Event { position, kind: EventKind::Warning(message) }).await;
         }
+
         let result = finalize(&session, ImageState::clone(&state))?;
         drop(session);
         if let Err(error) = self.trim_cache(MAX_CACHE_SIZE).await {
@@ -150,12 +148,31 @@ impl Builder {
     }
 }
 
+async fn select_cache(images: &ImageStore, request: &Request) -> Cache {
+    if request.no_cache {
+        return Cache::Disabled;
+    }
+    if request.cache_from.is_empty() {
+        return Cache::Local;
+    }
+
+    let steps = Cache::steps_from_images(images, &request.cache_from).await;
+    if request.use_local_cache { Cache::ImagesAndLocal(steps) } else { Cache::Images(steps) }
+}
+
+/// Returns the number of steps of a stage, including its `FROM`.
+fn step_count(file: &Dockerfile, stage: usize) -> usize {
+    1 + file.stages[stage].steps.len()
+}
+
 fn plan_stages(file: &Dockerfile, request: &Request, args: &GlobalArgs) -> Result<Plan> {
-    let (target, lookup) = (request.target.as_deref(), |name: &str| args.get(name));
-    Ok(match request.dialect.is_classic() {
-        true => file.plan_through(target, &lookup)?,
-        false => file.plan(target, &lookup)?,
-    })
+    let target = request.target.as_deref();
+    let lookup = |name: &str| args.get(name);
+    if request.dialect.is_classic() {
+        Ok(file.plan_through(target, &lookup)?)
+    } else {
+        Ok(file.plan(target, &lookup)?)
+    }
 }
 
 /// Returns the target platform. The host needs to support it only if the build has a `RUN` instruction.
@@ -168,9 +185,11 @@ fn target_platform(request: &Request) -> Platform {
 /// Replaces each stage that has the name of a build context with an empty stage based on that context.
 fn override_stages_with_contexts(file: &mut Dockerfile, request: &Request) {
     for stage in &mut file.stages {
-        let name = stage.name.clone().filter(|name| request.contexts.contains_key(name));
-        if let Some(name) = name {
-            (stage.base, stage.steps) = (name, Vec::new());
+        if let Some(name) = &stage.name
+            && request.contexts.contains_key(name)
+        {
+            stage.base.clone_from(name);
+            stage.steps.clear();
         }
     }
 }
@@ -181,44 +200,30 @@ async fn build_stages(
     planned: Vec<swarm_dockerfile::PlannedStage>,
     events: &mpsc::Sender<Event>,
 ) -> Result<Arc<ImageState>> {
-    let (mut stages, mut buffers, mut next_step) = (JoinSet::new(), Vec::new(), 1);
+    let mut stages = JoinSet::new();
+    let mut buffers = Vec::new();
+    let mut next_step = 1;
     let mut previous = None;
     for planned in planned {
-        let (session, index) = (session.clone(), planned.index);
-        let predecessor = previous.replace(index).filter(|_| session.is_classic());
+        let index = planned.index;
         let position = Position { stage: index, step: 0 };
-        let progress = match session.request.interleave_events {
-            true => ProgressWriter { sender: events.clone(), output_budget: None, position },
-            false => {
-                let (progress, buffer) = ProgressWriter::buffered(position);
-                buffers.push(buffer);
-                progress
-            }
+        let progress = if session.request.interleave_events {
+            ProgressWriter { sender: events.clone(), output_budget: None, position }
+        } else {
+            let (progress, buffer) = ProgressWriter::buffered(position);
+            buffers.push(buffer);
+            progress
         };
-        let steps = 1 + session.dockerfile.stages[index].steps.len();
-        stages.spawn(async move {
-            for dependency in planned.dependencies.iter().chain(&predecessor) {
-                session.wait_for_stage(*dependency).await?;
-            }
-            let (dependencies, state, metadata_size) =
-                (planned.dependencies.clone(), ImageState::default(), 0);
-            let stage = Stage {
-                session: session.clone(),
-                index,
-                dependencies,
-                next_step,
-                state,
-                metadata_size,
-                progress,
-            };
-            let output = stage.build(&planned).await?;
-            if let Some(stage) = session.stages.get(&index) {
-                stage.send_replace(Some(Arc::new(output)));
-            }
-            Ok(())
-        });
-        next_step += steps;
+
+        // The classic builder runs one stage at a time, even if they are independent.
+        let predecessor = if session.is_classic() { previous } else { None };
+        let stage = Stage::new(session.clone(), &planned, next_step, progress);
+        stages.spawn(build_stage(stage, planned, predecessor));
+
+        next_step += step_count(&session.dockerfile, index);
+        previous = Some(index);
     }
+
     // The first failure aborts the other stages, after which buffered events are flushed.
     let join_all = async move {
         while let Some(result) = stages.join_next().await {
@@ -231,6 +236,24 @@ async fn build_stages(
     session.wait_for_stage(session.target).await
 }
 
+/// Builds a stage once its dependencies and `predecessor` are complete, and publishes the result.
+async fn build_stage(
+    stage: Stage,
+    planned: swarm_dockerfile::PlannedStage,
+    predecessor: Option<usize>,
+) -> Result<()> {
+    let session = stage.session.clone();
+    for dependency in planned.dependencies.iter().chain(&predecessor) {
+        session.wait_for_stage(*dependency).await?;
+    }
+
+    let output = stage.build(&planned).await?;
+    if let Some(result) = session.stages.get(&planned.index) {
+        result.send_replace(Some(Arc::new(output)));
+    }
+    Ok(())
+}
+
 /// Applies the requested labels and creates the result.
 fn finalize(session: &BuildSession, mut state: ImageState) -> Result<BuildResult> {
     let labels = &session.request.labels;
@@ -241,6 +264,7 @@ fn finalize(session: &BuildSession, mut state: ImageState) -> Result<BuildResult
         let key = CacheKey::new("label").with(state.chain_id()).with(&text).finish();
         push_history(&mut state, &key, text, false);
     }
+
     if session.is_classic() && state.is_empty() {
         let message = "No image was generated. Is your Dockerfile empty?";
         return Err(BuildError::Rejected(message.to_owned()));

@@ -60,9 +60,14 @@ pub struct Buildkit(Arc<Service>);
 impl Buildkit {
     /// Creates a server that builds with `builder`. `on_image` is called with each image that a build stores.
     pub fn new(builder: Builder, on_image: impl Fn(&BuiltImage) + Send + Sync + 'static) -> Self {
-        let (sessions, jobs, uploads, context_cache) = Default::default();
-        let on_image = Box::new(on_image);
-        Self(Arc::new(Service { builder, on_image, sessions, jobs, uploads, context_cache }))
+        Self(Arc::new(Service {
+            builder,
+            on_image: Box::new(on_image),
+            sessions: Arc::default(),
+            jobs: Arc::default(),
+            uploads: Arc::default(),
+            context_cache: context_cache::ContextCache::default(),
+        }))
     }
 
     /// Runs a build and sends its progress to `trace`, as encoded `StatusResponse` messages. Returns the image ID if the

@@ -92,7 +92,8 @@ impl Cache {
 
 /// Extracts the cacheable steps from an image's history.
 fn steps_from_image(image: &Image) -> Vec<(String, CachedStep)> {
-    let (mut steps, mut layer_count) = (Vec::new(), 0);
+    let mut steps = Vec::new();
+    let mut layer_count = 0;
     for entry in &image.history {
         layer_count += usize::from(!entry.empty_layer);
         let Some(key) = entry.comment.strip_prefix(KEY_PREFIX) else { continue };
@@ -135,20 +136,22 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
         comment: format!("{KEY_PREFIX}{key}"),
         empty_layer: !has_layer,
     });
-    (state.image_id, state.last_step) = (None, key.to_owned());
+    state.image_id = None;
+    state.last_step = key.to_owned();
 }
 
 /// Returns the history text of an expanded instruction. Equivalent spellings get the same text, and so the same image ID.
 pub fn history_text(instruction: &Instruction, source: &str) -> String {
-    let join = |pairs: &[(String, String)]| {
-        pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
-    };
     match instruction {
-        Instruction::Env(pairs) => format!("ENV {}", join(pairs)),
-        Instruction::Label(pairs) => format!("LABEL {}", join(pairs)),
+        Instruction::Env(pairs) => format!("ENV {}", join_pairs(pairs)),
+        Instruction::Label(pairs) => format!("LABEL {}", join_pairs(pairs)),
         Instruction::Expose(ports) => format!("EXPOSE {}", ports.join(" ")),
         _ => source.to_owned(),
     }
+}
+
+fn join_pairs(pairs: &[(String, String)]) -> String {
+    pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
 }
 
 /// Truncates a `created_by` text to [`MAX_CREATED_BY_LEN`].

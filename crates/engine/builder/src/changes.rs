@@ -1,9 +1,29 @@
 //! The `--change` option of `commit` and `import`, which applies Dockerfile instructions to an image configuration.
 
-use swarm_dockerfile::{Dockerfile, Instruction};
+use swarm_dockerfile::{Dockerfile, ExpandError, Instruction, ParseErrorKind};
 use swarm_image::{ImageConfig, ImageError};
 
-use crate::image_state::ImageState;
+use crate::image_state::{ConfigError, ImageState};
+
+/// The reason that a change cannot be applied.
+#[derive(Debug, thiserror::Error)]
+enum ChangeError {
+    #[error("{keyword} is not a valid change command")]
+    NotAllowed { keyword: String },
+    #[error(transparent)]
+    Parse(#[from] ParseErrorKind),
+    #[error(transparent)]
+    Expand(#[from] ExpandError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+impl ChangeError {
+    fn not_allowed(instruction: &str) -> Self {
+        let keyword = instruction.split_whitespace().next().unwrap_or_default();
+        Self::NotAllowed { keyword: keyword.to_owned() }
+    }
+}
 
 /// Applies instructions that change no files. Variables are expanded from the environment in `config`.
 pub fn apply_changes(
@@ -12,27 +32,27 @@ pub fn apply_changes(
 ) -> Result<ImageConfig, ImageError> {
     let mut state = ImageState::default();
     state.config = config;
+
     for change in changes.iter().map(AsRef::as_ref) {
-        apply_change(&mut state, change)
-            .map_err(|reason| ImageError::InvalidChange { change: change.to_owned(), reason })?;
+        apply_change(&mut state, change).map_err(|error| ImageError::InvalidChange {
+            change: change.to_owned(),
+            reason: error.to_string(),
+        })?;
     }
     Ok(state.config)
 }
 
-fn apply_change(state: &mut ImageState, change: &str) -> Result<(), String> {
-    let not_allowed = |text: &str| {
-        let keyword = text.split_whitespace().next().unwrap_or_default();
-        format!("{keyword} is not a valid change command")
-    };
-    let file = Dockerfile::parse(&format!("FROM scratch\n{change}")).map_err(|e| e.message)?;
+fn apply_change(state: &mut ImageState, change: &str) -> Result<(), ChangeError> {
+    let file = Dockerfile::parse(&format!("FROM scratch\n{change}")).map_err(|error| error.kind)?;
     if let Some(stage) = file.stages.get(1) {
-        return Err(not_allowed(&stage.text));
+        return Err(ChangeError::not_allowed(&stage.text));
     }
+
     for step in file.stages.into_iter().flat_map(|stage| stage.steps) {
         use Instruction::{Add, Arg, Copy, Maintainer, Run, Shell};
         if matches!(step.instruction, Add(_) | Arg(_) | Copy(_) | Maintainer(_) | Run(_) | Shell(_))
         {
-            return Err(not_allowed(&step.text));
+            return Err(ChangeError::not_allowed(&step.text));
         }
         let instruction = step.instruction.expand(file.escape, &|name| state.variable(name))?;
         state.apply(instruction)?;

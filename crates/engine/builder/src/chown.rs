@@ -16,27 +16,31 @@ pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
     // Unset variables leave a part empty, which selects its default.
     let (user, group) = text.split_once(':').unwrap_or((text, ""));
     let user = if user.is_empty() { "0" } else { user };
-    let group = Some(group).filter(|group| !group.is_empty());
+
     let (uid, primary_gid) = match user.parse() {
         Ok(uid) => (uid, uid),
         Err(_) => {
             let fields = find_entry(tree, "/etc/passwd", user)?;
-            let number = |index: usize| fields.get(index).and_then(|text| text.parse().ok());
-            number(2).zip(number(3)).ok_or_else(|| unknown_name_error("user", user))?
+            let ids = id_field(&fields, 2).zip(id_field(&fields, 3));
+            ids.ok_or_else(|| unknown_name_error("user", user))?
         }
     };
-    let gid = match group {
-        None => primary_gid,
-        Some(group) => match group.parse() {
-            Ok(gid) => gid,
-            Err(_) => {
-                let fields = find_entry(tree, "/etc/group", group)?;
-                let number = fields.get(2).and_then(|text| text.parse().ok());
-                number.ok_or_else(|| unknown_name_error("group", group))?
-            }
-        },
+    if group.is_empty() {
+        return Ok((uid, primary_gid));
+    }
+
+    let gid = match group.parse() {
+        Ok(gid) => gid,
+        Err(_) => {
+            let fields = find_entry(tree, "/etc/group", group)?;
+            id_field(&fields, 2).ok_or_else(|| unknown_name_error("group", group))?
+        }
     };
     Ok((uid, gid))
+}
+
+fn id_field(fields: &[String], index: usize) -> Option<u32> {
+    fields.get(index)?.parse().ok()
 }
 
 fn unknown_name_error(kind: &str, name: &str) -> BuildError {
@@ -50,14 +54,16 @@ fn find_entry(tree: &Tree, path: &str, name: &str) -> Result<Vec<String>> {
     let Some(file) = walk.target().filter(|node| node.meta.is_file()) else {
         return Ok(Vec::new());
     };
+
     let mut bytes = Vec::new();
     let file = file.open().map_err(BuildError::io(context()))?;
     file.take(MAX_ACCOUNT_FILE_SIZE).read_to_end(&mut bytes).map_err(BuildError::io(context()))?;
+
     let text = String::from_utf8_lossy(&bytes);
-    let mut lines = text.lines().map(|line| line.split(':').map(str::to_owned).collect());
-    Ok(lines
-        .find(|fields: &Vec<String>| fields.first().is_some_and(|field| field == name))
-        .unwrap_or_default())
+    match text.lines().find(|line| line.split(':').next() == Some(name)) {
+        Some(line) => Ok(line.split(':').map(str::to_owned).collect()),
+        None => Ok(Vec::new()),
+    }
 }
 
 #[cfg(test)]

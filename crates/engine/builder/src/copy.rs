@@ -1,7 +1,6 @@
 //! The `COPY` and `ADD` instructions.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use swarm_dockerfile::{CopySpec, Ignore, Source};
 use swarm_image::{Node, TempDir, Tree, is_archive};
@@ -42,7 +41,9 @@ impl Stage {
         validate(&copy, is_add)?;
         let (items, temp_dirs) = self.collect_sources(&copy, is_add).await?;
         let base = self.tree().await?;
-        let (target, now) = (self.state.resolve_path(&copy.target), self.session.file_mtime());
+
+        let target = self.state.resolve_path(&copy.target);
+        let now = self.session.file_mtime();
         // A `--link` layer is reused on other parent layers. Its key still covers the attributes of the parent directories.
         let parent_chain_id =
             if copy.link { String::new() } else { self.state.chain_id().to_owned() };
@@ -54,16 +55,18 @@ impl Stage {
             Ok((entries, key))
         })
         .await??;
+
         // As in Docker's classic builder, the history identifies the sources by their contents.
-        let created_by = match self.session.is_classic() {
-            true => format!("{} file:{} in {destination}", keyword(is_add), key.clone().finish()),
-            false => created_by,
+        let created_by = if self.session.is_classic() {
+            format!("{} file:{} in {destination}", keyword(is_add), key.clone().finish())
+        } else {
+            created_by
         };
-        let kept_dirs = Arc::new(temp_dirs);
         let max_mtime = self.session.source_date_epoch;
         let write = move |output| {
             let result = entries.write(output, max_mtime);
-            drop::<Arc<Vec<TempDir>>>(kept_dirs);
+            // The entries refer to files in these directories, which must exist until now.
+            drop(temp_dirs);
             result
         };
         self.add_layer(key, created_by, write).await
@@ -80,19 +83,24 @@ impl Stage {
             Some(from) => self.source_tree(from).await?,
             None => self.session.context.tree(),
         };
+
         let mut items = Vec::new();
         for source in &copy.sources {
             match source {
                 Source::Heredoc(heredoc) => {
-                    let (name, text) = (heredoc.delimiter.clone(), heredoc.content.clone());
-                    items.push(CopySource::Heredoc { name, text });
+                    items.push(CopySource::Heredoc {
+                        name: heredoc.delimiter.clone(),
+                        text: heredoc.content.clone(),
+                    });
                 }
                 Source::Path(path) if is_add && Repository::is_git_url(path) => {
                     self.session.request.check_remote_source(path)?;
-                    let (images, repository) = (self.session.images(), Repository::parse(path)?);
+                    let repository = Repository::parse(path)?;
+                    let images = self.session.images();
                     let dir = images.create_temp_dir()?;
                     let git = &self.session.builder.git;
                     repository.fetch(git, images, dir.path(), copy.keep_git_dir).await?;
+
                     let tree = Tree::new(vec![dir.path().to_owned()]);
                     temp_dirs.push(dir);
                     let subdir = format!("/{}", repository.subdir);
@@ -100,9 +108,11 @@ impl Stage {
                 }
                 Source::Path(path) if is_add && is_url(path) => {
                     self.session.request.check_remote_source(path)?;
-                    let (images, checksum) = (self.session.images(), copy.checksum.as_deref());
+                    let images = self.session.images();
+                    let checksum = copy.checksum.as_deref();
                     let dir = images.create_temp_dir()?;
                     let name = download::fetch(images, path, checksum, dir.path()).await?;
+
                     let tree = Tree::new(vec![dir.path().to_owned()]);
                     temp_dirs.push(dir);
                     let unpack = copy.unpack.unwrap_or(false);
@@ -131,18 +141,15 @@ impl Stage {
         if !unpack {
             return Ok(vec![CopySource::Files(matches)]);
         }
+
         let mut items = Vec::new();
         for source in matches {
             let node = source.node.clone();
-            let archive = spawn_blocking(move || {
-                let extractable = node.meta.is_file() && node.open().is_ok_and(is_archive);
-                let context = format!("open {}", node.path.display());
-                extractable.then(|| node.open().map_err(BuildError::io(context))).transpose()
-            });
-            let Some(archive) = archive.await?? else {
+            let Some(archive) = spawn_blocking(move || open_if_archive(&node)).await?? else {
                 items.push(CopySource::Files(vec![source]));
                 continue;
             };
+
             let dir = self.session.images().create_temp_dir()?;
             self.session.images().unpack(archive, dir.path(), true).await?;
             let root = Tree::new(vec![dir.path().to_owned()]).root();
@@ -153,32 +160,43 @@ impl Stage {
     }
 }
 
+/// Opens `node` if it is an archive that `ADD` extracts. Performs blocking I/O.
+fn open_if_archive(node: &Node) -> Result<Option<std::fs::File>> {
+    if !node.meta.is_file() || !node.open().is_ok_and(is_archive) {
+        return Ok(None);
+    }
+    node.open().map(Some).map_err(BuildError::io(format!("open {}", node.path.display())))
+}
+
 fn keyword(is_add: bool) -> &'static str {
     if is_add { "ADD" } else { "COPY" }
 }
 
 fn validate(copy: &CopySpec, is_add: bool) -> Result<()> {
-    let reject = |message: String| Err(BuildError::Rejected(message));
     if copy.sources.len() > 1 && !is_dir_path(&copy.target) {
         let name = keyword(is_add);
-        return reject(format!(
+        return Err(BuildError::Rejected(format!(
             "when using {name} with more than one source file, the destination must be a directory \
              and end with a /"
-        ));
+        )));
     }
-    let is_remote = |source: &Source| matches!(source, Source::Path(path) if is_url(path));
-    let is_repository =
-        |source: &Source| matches!(source, Source::Path(path) if Repository::is_git_url(path));
-    if copy.checksum.is_some() && copy.sources.iter().any(is_repository) {
-        return reject(
-            "checksum is not supported for Git repositories: specify a commit instead".to_owned(),
-        );
+
+    let mut paths = copy.sources.iter().filter_map(|source| match source {
+        Source::Path(path) => Some(path),
+        Source::Heredoc(_) => None,
+    });
+    if copy.checksum.is_some() {
+        if paths.clone().any(|path| Repository::is_git_url(path)) {
+            let message =
+                "checksum is not supported for Git repositories: specify a commit instead";
+            return Err(BuildError::rejected(message));
+        }
+        if !matches!(copy.sources.as_slice(), [Source::Path(path)] if is_url(path)) {
+            return Err(BuildError::rejected("checksum requires a single HTTP(S) source"));
+        }
     }
-    if copy.checksum.is_some() && !(copy.sources.len() == 1 && copy.sources.iter().all(is_remote)) {
-        return reject("checksum requires a single HTTP(S) source".to_owned());
-    }
-    if !is_add && let Some(Source::Path(path)) = copy.sources.iter().find(|s| is_remote(s)) {
-        return reject(format!("source can't be a URL for COPY: {path}"));
+    if !is_add && let Some(url) = paths.find(|path| is_url(path)) {
+        return Err(BuildError::Rejected(format!("source can't be a URL for COPY: {url}")));
     }
     Ok(())
 }
@@ -196,19 +214,18 @@ fn layer_entries(
     base: Tree,
     now: u64,
 ) -> Result<LayerEntries> {
-    let mut owner = None;
-    if let Some(text) = &copy.chown {
-        owner = Some(chown::resolve_owner(&base, text)?);
-    }
+    let owner = copy.chown.as_ref().map(|text| chown::resolve_owner(&base, text)).transpose()?;
     let mut entries = LayerEntries::new(base, now);
     entries.owner = owner;
     entries.mode = copy.chmod.as_deref().map(parse_mode).transpose()?;
     let patterns = copy.exclude.iter().map(String::as_str);
-    entries.exclude = Ignore::from_patterns(patterns).map_err(BuildError::Rejected)?;
+    entries.exclude = Ignore::from_patterns(patterns).map_err(BuildError::rejected)?;
+
     let count: usize = items.iter().map(CopySource::count).sum();
     let is_target_dir = is_dir_path(&copy.target) || count > 1 || entries.is_dir(target);
     let destination =
         |name: &Path| if is_target_dir { target.join(name) } else { target.to_owned() };
+
     for item in items {
         match item {
             CopySource::Heredoc { name, text } => {

@@ -54,8 +54,10 @@ pub async fn fetch(
     let modified = last_modified(&response);
     let file = File::create_new(&path).await.map_err(BuildError::io(context()))?;
     let mut file = BufWriter::with_capacity(WRITE_BUFFER_SIZE, file);
-    let (mut digest, mut length, mut next_check) = (Context::new(&SHA256), 0, 0);
 
+    let mut digest = Context::new(&SHA256);
+    let mut length = 0;
+    let mut next_check = 0;
     let mut body = response.into_body(MAX_DOWNLOAD_SIZE);
     while let Some(chunk) = body.chunk().await.map_err(http_error)? {
         length += chunk.len() as u64;
@@ -67,11 +69,14 @@ pub async fn fetch(
         digest.update(&chunk);
         file.write_all(&chunk).await.map_err(BuildError::io(context()))?;
     }
+
     let actual = format!("sha256:{}", hex::encode(digest.finish()));
-    if checksum.is_some_and(|expected| expected != actual) {
-        let expected = checksum.unwrap_or_default();
+    if let Some(expected) = checksum
+        && expected != actual
+    {
         return Err(fetch_error(format!("digest mismatch: expected {expected}, got {actual}")));
     }
+
     finish(file, modified).await.map_err(BuildError::io(context()))?;
     Ok(name)
 }
@@ -92,8 +97,10 @@ fn file_name(url: &str) -> String {
     let path = url.split(['?', '#']).next().unwrap_or_default();
     let path = path.split_once("://").map_or(path, |(_, rest)| rest);
     let name = path.split_once('/').and_then(|(_, path)| path.rsplit('/').next());
-    let is_name = |name: &&str| !["", ".", ".."].contains(name) && name.len() <= 255;
-    name.filter(is_name).unwrap_or(FALLBACK_FILE_NAME).to_owned()
+    match name {
+        Some(name) if !["", ".", ".."].contains(&name) && name.len() <= 255 => name.to_owned(),
+        _ => FALLBACK_FILE_NAME.to_owned(),
+    }
 }
 
 fn last_modified(response: &Response) -> SystemTime {

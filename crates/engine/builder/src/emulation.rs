@@ -28,8 +28,8 @@ pub async fn supported_platforms() -> Vec<Platform> {
     let host = Platform::host();
     let mut supported = vec![host.clone()];
     for (architecture, _) in QEMU_ARCHES {
-        let (os, architecture) = (host.os.clone(), architecture.to_owned());
-        let other = Platform { os, architecture, variant: None };
+        let other =
+            Platform { os: host.os.clone(), architecture: architecture.to_owned(), variant: None };
         if !is_same_platform(&other, &host) && check_can_run(&other).await.is_ok() {
             supported.push(other);
         }
@@ -48,9 +48,10 @@ pub async fn check_can_run(platform: &Platform) -> Result<()> {
     let architectures = (host.architecture.as_str(), platform.architecture.as_str());
     let is_32_bit_compatible = matches!(architectures, ("amd64", "386") | ("arm64", "arm"))
         && swarm_engine::cpu::supports_32_bit();
-    if is_same_platform(platform, &host) || platform.os == host.os && is_32_bit_compatible {
+    if is_same_platform(platform, &host) || (platform.os == host.os && is_32_bit_compatible) {
         return Ok(());
     }
+
     let entry = QEMU_ARCHES.iter().find(|(name, _)| *name == platform.architecture);
     let name = entry.map_or(platform.architecture.as_str(), |(_, name)| name);
     let file = Path::new(BINFMT_DIR).join(format!("qemu-{name}"));
@@ -58,6 +59,7 @@ pub async fn check_can_run(platform: &Platform) -> Result<()> {
     if platform.os == host.os && is_usable(&handler) {
         return Ok(());
     }
+
     Err(BuildError::Rejected(format!(
         "cannot run commands for {platform}: this node is {host} and has no emulator; install \
          qemu-user-static, or add a node of that platform to the swarm"

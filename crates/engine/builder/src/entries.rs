@@ -67,8 +67,14 @@ pub struct LayerEntries {
 impl LayerEntries {
     /// Creates an empty layer on top of `tree`.
     pub fn new(base_tree: Tree, now: u64) -> Self {
-        let (entries, exclude) = (BTreeMap::new(), Ignore::default());
-        Self { entries, base_tree, owner: None, mode: None, exclude, now }
+        Self {
+            entries: BTreeMap::new(),
+            base_tree,
+            owner: None,
+            mode: None,
+            exclude: Ignore::default(),
+            now,
+        }
     }
 
     /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing node, if any.
@@ -86,6 +92,7 @@ impl LayerEntries {
                 self.entries.insert(node.path.clone(), entry);
             }
         }
+
         let mut current = walk.resolved.last().map_or(PathBuf::from("/"), |node| node.path.clone());
         for name in &walk.missing {
             current.push(name);
@@ -96,8 +103,9 @@ impl LayerEntries {
                     Some(parent) => (DEFAULT_DIR_MODE | SETGID, parent.owner.1),
                     None => (DEFAULT_DIR_MODE, 0),
                 };
-                let (owner, mtime) = (self.owner.unwrap_or((0, gid)), self.now);
-                self.insert(current.clone(), Entry { content: Content::Dir, mode, owner, mtime })?;
+                let owner = self.owner.unwrap_or((0, gid));
+                let entry = Entry { content: Content::Dir, mode, owner, mtime: self.now };
+                self.insert(current.clone(), entry)?;
             }
         }
         Ok((current, walk.target().cloned()))
@@ -114,7 +122,8 @@ impl LayerEntries {
     /// Adds a file with the contents of a heredoc.
     pub fn add_text(&mut self, path: &Path, text: Vec<u8>, mode: u32) -> Result<()> {
         let path = self.resolve_file_path(path)?;
-        let (mode, owner) = (self.mode.unwrap_or(mode), self.owner.unwrap_or_default());
+        let mode = self.mode.unwrap_or(mode);
+        let owner = self.owner.unwrap_or_default();
         self.insert(path, Entry { content: Content::Text(text), mode, owner, mtime: self.now })
     }
 
@@ -128,7 +137,10 @@ impl LayerEntries {
     pub fn add_dir_contents(&mut self, source: &Node, path: &Path) -> Result<()> {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
-        if let (true, Some(mode), Some(entry)) = (is_new, self.mode, self.entries.get_mut(&path)) {
+        if is_new
+            && let Some(mode) = self.mode
+            && let Some(entry) = self.entries.get_mut(&path)
+        {
             entry.mode = mode;
         }
         self.add_children(source, path, existing, existing_child)
@@ -159,15 +171,19 @@ impl LayerEntries {
         existing: Option<Node>,
         find_merge_dir: impl Fn(Option<&Node>, &OsString, &Node) -> Result<Option<Node>>,
     ) -> Result<()> {
+        // Each item is a source directory, its destination, the directory that already exists
+        // there, and its path relative to `source`, to which the exclude patterns apply.
         let mut stack = vec![(source.clone(), path, existing, PathBuf::new())];
         while let Some((dir, path, existing, relative)) = stack.pop() {
             let children = Tree::children(&dir)
                 .map_err(BuildError::io(format!("list {}", dir.path.display())))?;
             for (name, child) in children {
-                let (path, relative) = (path.join(&name), relative.join(&name));
+                let path = path.join(&name);
+                let relative = relative.join(&name);
                 if self.exclude.is_ignored(&relative.to_string_lossy()) {
                     continue;
                 }
+
                 let existing = find_merge_dir(existing.as_ref(), &name, &child)?;
                 self.add_node(&child, path.clone())?;
                 if child.is_dir() {
@@ -185,6 +201,7 @@ impl LayerEntries {
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
             return Err(BuildError::Rejected(format!("cannot copy a file to {}", path.display())));
         };
+
         let path = self.ensure_dir(parent)?.0.join(name);
         if self.is_dir(&path) {
             let message = format!("cannot replace to directory {} with file", path.display());
@@ -195,19 +212,22 @@ impl LayerEntries {
 
     fn add_node(&mut self, node: &Node, path: PathBuf) -> Result<()> {
         let kind = node.meta.file_type();
-        let content = match () {
-            () if kind.is_dir() => Content::Dir,
-            () if kind.is_file() => Content::File(node.clone()),
-            () if kind.is_symlink() => {
-                let context = format!("read symlink {}", node.path.display());
-                Content::Symlink(
-                    std::fs::read_link(node.host_path()).map_err(BuildError::io(context))?,
-                )
-            }
-            // Skip sockets, which are useless without their listener.
-            () if kind.is_socket() => return Ok(()),
-            () => Content::Special(node.clone()),
+        // Skip sockets, which are useless without their listener.
+        if kind.is_socket() {
+            return Ok(());
+        }
+
+        let content = if kind.is_dir() {
+            Content::Dir
+        } else if kind.is_file() {
+            Content::File(node.clone())
+        } else if kind.is_symlink() {
+            let context = format!("read symlink {}", node.path.display());
+            Content::Symlink(std::fs::read_link(node.host_path()).map_err(BuildError::io(context))?)
+        } else {
+            Content::Special(node.clone())
         };
+
         let mut entry = entry_from_node(node, content);
         entry.owner = self.owner.unwrap_or(entry.owner);
         entry.mode = self.mode.unwrap_or(entry.mode);
@@ -229,8 +249,10 @@ impl LayerEntries {
                 "too many files: the maximum is {MAX_ENTRIES}"
             )));
         }
+
         let is_dir = matches!(entry.content, Content::Dir);
         let old = self.entries.insert(path.clone(), entry);
+        // A file that replaces a directory of this layer also removes its contents.
         if !is_dir && old.is_some_and(|old| matches!(old.content, Content::Dir)) {
             self.entries.retain(|other, _| other == &path || !other.starts_with(&path));
         }
@@ -239,7 +261,8 @@ impl LayerEntries {
 
     /// Maps each entry that is a hard link to the first entry of the same file.
     fn hard_links(&self) -> HashMap<&Path, &Path> {
-        let (mut first_entries, mut links) = (HashMap::new(), HashMap::new());
+        let mut first_entries = HashMap::new();
+        let mut links = HashMap::new();
         for (path, entry) in &self.entries {
             let Content::File(node) = &entry.content else { continue };
             if node.meta.nlink() > 1 {
@@ -264,6 +287,7 @@ impl LayerEntries {
                 key.add(target.as_os_str().as_bytes());
                 continue;
             }
+
             let (uid, gid) = entry.owner;
             // The type keeps entries with the same bytes apart, such as a heredoc and a symlink.
             let kind = match entry.content {
@@ -303,6 +327,7 @@ impl LayerEntries {
             header.set_gid(entry.owner.1.into());
             header.set_mtime(max_mtime.map_or(entry.mtime, |max_mtime| max_mtime.min(entry.mtime)));
             header.set_size(0);
+
             if let Some(target) = link_target {
                 header.set_entry_type(EntryType::Link);
                 tar.append_link(&mut header, path, target.strip_prefix("/").unwrap_or(target))?;
@@ -332,12 +357,7 @@ impl LayerEntries {
                     tar.append_data(&mut header, path, content)?;
                 }
                 Content::Special(node) => {
-                    let kind = node.meta.file_type();
-                    header.set_entry_type(match () {
-                        () if kind.is_fifo() => EntryType::Fifo,
-                        () if kind.is_block_device() => EntryType::Block,
-                        () => EntryType::Char,
-                    });
+                    header.set_entry_type(special_entry_type(node));
                     header.set_device_major(major(node.meta.rdev()))?;
                     header.set_device_minor(minor(node.meta.rdev()))?;
                     tar.append_data(&mut header, path, io::empty())?;
@@ -345,6 +365,17 @@ impl LayerEntries {
             }
         }
         tar.into_inner()?.flush()
+    }
+}
+
+fn special_entry_type(node: &Node) -> EntryType {
+    let kind = node.meta.file_type();
+    if kind.is_fifo() {
+        EntryType::Fifo
+    } else if kind.is_block_device() {
+        EntryType::Block
+    } else {
+        EntryType::Char
     }
 }
 
@@ -376,7 +407,8 @@ fn find_child(dir: Option<&Node>, name: &OsString) -> Result<Option<Node>> {
 
 fn content_digest(node: &Node) -> io::Result<String> {
     let mut key = CacheKey::new("file");
-    let (mut file, mut chunk) = (node.open()?, vec![0; 128 << 10]);
+    let mut file = node.open()?;
+    let mut chunk = vec![0; 128 << 10];
     loop {
         match file.read(&mut chunk)? {
             0 => return Ok(key.finish()),

@@ -60,6 +60,11 @@ impl From<tokio::task::JoinError> for BuildError {
 }
 
 impl BuildError {
+    /// Creates a [`BuildError::Rejected`] with the message of `reason`.
+    pub(crate) fn rejected(reason: impl std::fmt::Display) -> Self {
+        Self::Rejected(reason.to_string())
+    }
+
     /// Returns a function that wraps an I/O error. `context` completes the phrase "failed to …".
     pub(crate) fn io<E: Into<std::io::Error>>(
         context: impl Into<String>,

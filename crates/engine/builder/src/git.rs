@@ -35,18 +35,16 @@ impl<'a> Repository<'a> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (reference, dir) = fragment.split_once(':').unwrap_or((fragment, ""));
         let reference = if reference.is_empty() { "HEAD" } else { reference };
-        let is_inside = Path::new(dir).components().all(|part| part != Component::ParentDir);
-        match () {
-            () if url.starts_with("git@") || url.starts_with("ssh://") => {
-                let message = format!("Git over SSH is not supported: {url}");
-                Err(BuildError::Rejected(message))
-            }
-            () if url.contains('?') || !is_inside => {
-                let message = format!("invalid repository {text}: expected URL#REF:DIR");
-                Err(BuildError::Rejected(message))
-            }
-            () => Ok(Self { url, reference, subdir: dir }),
+
+        if url.starts_with("git@") || url.starts_with("ssh://") {
+            return Err(BuildError::Rejected(format!("Git over SSH is not supported: {url}")));
         }
+        let is_inside = Path::new(dir).components().all(|part| part != Component::ParentDir);
+        if url.contains('?') || !is_inside {
+            let message = format!("invalid repository {text}: expected URL#REF:DIR");
+            return Err(BuildError::Rejected(message));
+        }
+        Ok(Self { url, reference, subdir: dir })
     }
 
     /// Checks out the repository into an empty directory on the image store's filesystem. The shallow `.git` directory

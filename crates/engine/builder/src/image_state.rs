@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use swarm_dockerfile::{Command, Healthcheck, Instruction};
-use swarm_engine::{DEFAULT_PATH, parse_signal};
-use swarm_image::{Empty, History, Image, ImageConfig, Layer, Platform};
+use swarm_engine::{DEFAULT_PATH, InvalidSignal, parse_signal};
+use swarm_image::{
+    Empty, History, Image, ImageConfig, InvalidPort, Layer, Platform, TooManyVariables,
+};
 
 /// Shell used if the image does not specify one.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
@@ -14,6 +16,23 @@ const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
 const MAX_CONFIG_SIZE: usize = 2 << 20;
 /// Maximum number of port ranges per instruction. Each range expands to as many as 65,536 entries.
 const MAX_PORT_RANGES: usize = 64;
+
+/// The reason that an instruction cannot change the image configuration.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error(transparent)]
+    Env(#[from] TooManyVariables),
+    #[error(transparent)]
+    Port(#[from] InvalidPort),
+    #[error(transparent)]
+    Signal(#[from] InvalidSignal),
+    #[error("VOLUME specified can not be an empty string")]
+    EmptyVolume,
+    #[error("EXPOSE has more than {MAX_PORT_RANGES} port ranges")]
+    TooManyPortRanges,
+    #[error("image configuration exceeds {MAX_CONFIG_SIZE} bytes")]
+    TooLarge,
+}
 
 /// The image produced by the steps executed so far.
 #[derive(Debug, Clone, Default)]
@@ -60,15 +79,20 @@ impl ImageState {
         if !image.config.env.iter().any(|variable| variable.starts_with("PATH=")) {
             image.config.env.push(DEFAULT_PATH.to_owned());
         }
+
         let mut history = image.history;
         // Imported images have no history. Pad it so that later layers line up with their history entries.
         let layer_entries = history.iter().filter(|entry| !entry.empty_layer).count();
         let step = History { created: image.created.clone(), ..History::default() };
         let missing = image.layers.len().saturating_sub(layer_entries);
         history.splice(..0, std::iter::repeat_n(step, missing));
-        let (layer_count, history_len) = (image.layers.len(), history.len());
+
         Self {
-            base: BaseInfo { layer_count, history_len, stage_image: None },
+            base: BaseInfo {
+                layer_count: image.layers.len(),
+                history_len: history.len(),
+                stage_image: None,
+            },
             image_id: Some(image.id.clone()),
             last_step: image.id,
             layers: image.layers,
@@ -112,11 +136,11 @@ impl ImageState {
 
     /// Looks up a variable for expansion in instructions.
     pub fn variable(&self, name: &str) -> Option<String> {
-        let from_env = || {
-            let mut vars = self.config.env.iter().filter_map(|variable| variable.split_once('='));
-            vars.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
-        };
-        self.build_args.get(name).cloned().or_else(from_env)
+        if let Some(value) = self.build_args.get(name) {
+            return Some(value.clone());
+        }
+        let mut variables = self.config.env.iter().filter_map(|variable| variable.split_once('='));
+        variables.find(|(key, _)| *key == name).map(|(_, value)| value.to_owned())
     }
 
     /// Converts a command to an argument list, prepending the shell for the shell form.
@@ -124,9 +148,10 @@ impl ImageState {
         match command {
             Command::Exec(args) => args,
             Command::Shell(line) => {
-                let mut args = match self.config.shell.is_empty() {
-                    true => DEFAULT_SHELL.map(str::to_owned).to_vec(),
-                    false => self.config.shell.clone(),
+                let mut args = if self.config.shell.is_empty() {
+                    DEFAULT_SHELL.map(str::to_owned).to_vec()
+                } else {
+                    self.config.shell.clone()
                 };
                 args.push(line);
                 args
@@ -140,13 +165,15 @@ impl ImageState {
     }
 
     /// Applies an instruction that only changes the configuration.
-    pub fn apply(&mut self, instruction: Instruction) -> Result<(), String> {
+    pub fn apply(&mut self, instruction: Instruction) -> Result<(), ConfigError> {
         match instruction {
             Instruction::Cmd(command) => {
-                (self.config.cmd, self.sets_cmd) = (self.command_args(command), true);
+                self.config.cmd = self.command_args(command);
+                self.sets_cmd = true;
             }
             Instruction::Entrypoint(command) => {
                 self.config.entrypoint = self.command_args(command);
+                // The base image's `CMD` holds arguments for its own entrypoint.
                 if !self.sets_cmd {
                     self.config.cmd.clear();
                 }
@@ -154,9 +181,7 @@ impl ImageState {
             Instruction::Env(pairs) => {
                 for (name, value) in pairs {
                     self.build_args.remove(&name);
-                    self.config
-                        .set_env_var(format!("{name}={value}"))
-                        .map_err(|error| error.to_string())?;
+                    self.config.set_env_var(format!("{name}={value}"))?;
                 }
             }
             Instruction::Expose(ports) => self.expose(&ports)?,
@@ -168,13 +193,13 @@ impl ImageState {
             Instruction::Onbuild(text) => self.config.on_build.push(text),
             Instruction::Shell(args) => self.config.shell = args,
             Instruction::StopSignal(name) => {
-                parse_signal(&name).map_err(|error| error.to_string())?;
+                parse_signal(&name)?;
                 self.config.stop_signal = name;
             }
             Instruction::User(name) => self.config.user = name,
             Instruction::Volume(paths) => {
                 if paths.iter().any(|path| path.is_empty()) {
-                    return Err("VOLUME specified can not be an empty string".to_owned());
+                    return Err(ConfigError::EmptyVolume);
                 }
                 self.config.volumes.extend(paths.into_iter().map(|path| (path, Empty {})));
             }
@@ -186,17 +211,21 @@ impl ImageState {
             | Instruction::Copy(_)
             | Instruction::Run(_) => {}
         }
-        self.check_config_size()
+
+        if self.config_size() > MAX_CONFIG_SIZE {
+            return Err(ConfigError::TooLarge);
+        }
+        Ok(())
     }
 
-    fn expose(&mut self, ports: &[String]) -> Result<(), String> {
+    fn expose(&mut self, ports: &[String]) -> Result<(), ConfigError> {
         if ports.iter().filter(|port| port.contains('-')).count() > MAX_PORT_RANGES {
-            return Err(format!("EXPOSE has more than {MAX_PORT_RANGES} port ranges"));
+            return Err(ConfigError::TooManyPortRanges);
         }
-        ports
-            .iter()
-            .try_for_each(|port| self.config.expose(port))
-            .map_err(|error| error.to_string())
+        for port in ports {
+            self.config.expose(port)?;
+        }
+        Ok(())
     }
 
     /// Returns the size in bytes of the configuration and history strings.
@@ -209,18 +238,17 @@ impl ImageState {
     fn config_size(&self) -> usize {
         let config = &self.config;
         let lists = [&config.env, &config.cmd, &config.entrypoint, &config.shell, &config.on_build];
-        let strings = config.volumes.keys().chain(config.exposed_ports.keys());
-        let strings = strings.chain([&config.user, &config.working_dir]);
-        let lengths = lists.into_iter().flatten().chain(strings).map(String::len);
-        let pairs = config.labels.iter().chain(&self.build_args);
-        lengths.chain(pairs.map(|(name, value)| name.len() + value.len())).sum()
-    }
+        let strings = lists
+            .into_iter()
+            .flatten()
+            .chain(config.volumes.keys())
+            .chain(config.exposed_ports.keys())
+            .chain([&config.user, &config.working_dir]);
+        let strings_size: usize = strings.map(String::len).sum();
 
-    fn check_config_size(&self) -> Result<(), String> {
-        match self.config_size() {
-            0..=MAX_CONFIG_SIZE => Ok(()),
-            _ => Err(format!("image configuration exceeds {MAX_CONFIG_SIZE} bytes")),
-        }
+        let pairs = config.labels.iter().chain(&self.build_args);
+        let pairs_size: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
+        strings_size + pairs_size
     }
 
     fn to_image_healthcheck(&self, check: Option<Healthcheck>) -> swarm_image::Healthcheck {
@@ -234,15 +262,15 @@ impl ImageState {
             Command::Exec(args) => [vec!["CMD".to_owned()], args].concat(),
             Command::Shell(line) => vec!["CMD-SHELL".to_owned(), line],
         };
-        (&swarm_engine::Healthcheck {
+        let check = swarm_engine::Healthcheck {
             test,
             interval: check.interval,
             timeout: check.timeout,
             start_period: check.start_period,
             start_interval: check.start_interval,
             retries: check.retries,
-        })
-            .into()
+        };
+        swarm_image::Healthcheck::from(&check)
     }
 }
 
@@ -307,7 +335,7 @@ mod tests {
             |index: usize| Instruction::Label(vec![(format!("l{index}"), "x".repeat(1 << 20))]);
         state.apply(label(0)).unwrap();
         let error = state.apply(label(1)).unwrap_err();
-        assert!(error.contains("exceeds 2097152 bytes"), "{error}");
+        assert!(error.to_string().contains("exceeds 2097152 bytes"), "{error}");
     }
 
     #[test]

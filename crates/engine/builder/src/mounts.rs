@@ -60,39 +60,31 @@ impl Stage {
         options: &[String],
         key: &mut CacheKey,
     ) -> Result<Vec<PlannedMount>> {
-        let (mut planned, mut ssh_mount_count) = (Vec::new(), 0);
+        let mut planned = Vec::new();
+        let mut ssh_mount_count = 0;
         for text in options {
-            let mut spec = MountSpec::parse(text).map_err(BuildError::Rejected)?;
+            let mut spec = MountSpec::parse(text).map_err(BuildError::rejected)?;
             if spec.kind == MountType::Ssh {
                 if spec.target.is_empty() {
                     spec.target = format!("{SSH_SOCKET_PREFIX}.{ssh_mount_count}");
                 }
                 ssh_mount_count += 1;
             }
+
             key.add(text);
             let target = normalize_path(&self.state.resolve_path(&spec.target));
             if spec.kind != MountType::Bind {
                 planned.push(PlannedMount { spec, target, source: None });
                 continue;
             }
+
             let tree = match &spec.from {
                 Some(from) => self.source_tree(from).await?,
                 None => self.session.context.tree(),
             };
             let source = spec.source.clone();
-            let lookup = spawn_blocking(move || -> Result<_> {
-                let context = format!("find {source}");
-                let walk =
-                    tree.resolve(Path::new(&source), true).map_err(BuildError::io(context))?;
-                let missing =
-                    || BuildError::Rejected(format!("mount source \"{source}\" not found"));
-                let node = walk.target().cloned().ok_or_else(missing)?;
-                let mut content = CacheKey::new("mount");
-                entries_for(&node)?.hash_into(&mut content)?;
-                Ok((node, content.finish()))
-            });
-            let (node, content) = lookup.await??;
-            key.add(content);
+            let (node, digest) = spawn_blocking(move || find_bind_source(&tree, &source)).await??;
+            key.add(digest);
             planned.push(PlannedMount { spec, target, source: Some(node) });
         }
         Ok(planned)
@@ -112,11 +104,12 @@ impl Stage {
                 _ => true,
             };
             if needs_mount_point {
-                let (tree, target) = (tree.clone(), target.clone());
-                mounts
-                    .mount_points
-                    .extend(spawn_blocking(move || missing_paths(&tree, &target)).await??);
+                let tree = tree.clone();
+                let target = target.clone();
+                let missing = spawn_blocking(move || missing_paths(&tree, &target)).await??;
+                mounts.mount_points.extend(missing);
             }
+
             match (&spec.kind, source) {
                 (MountType::Bind, Some(node)) => {
                     let source = self.bind_source(node, spec.is_writable, &mut mounts).await?;
@@ -157,8 +150,10 @@ impl Stage {
         if node.is_single_layer() && !is_writable {
             return Ok(node.host_path().to_owned());
         }
-        let (dir, images) =
-            (self.session.images().create_temp_dir()?, self.session.images().clone());
+
+        // Copy through a tar stream, which also merges the layers of the source.
+        let images = self.session.images().clone();
+        let dir = images.create_temp_dir()?;
         let path = dir.path().to_owned();
         let (reader, writer) = std::io::pipe().map_err(BuildError::io("copy files for a mount"))?;
         let is_dir = node.is_dir();
@@ -169,6 +164,7 @@ impl Stage {
         let (write_result, unpack_result) = tokio::join!(write, images.unpack(reader, &path, true));
         write_result??;
         unpack_result?;
+
         mounts._dirs.push(dir);
         Ok(if is_dir { path } else { path.join(SINGLE_FILE_NAME) })
     }
@@ -181,10 +177,12 @@ impl Stage {
         mounts: &mut RunMounts,
     ) -> Result<PathBuf> {
         let builder = &self.session.builder;
-        let id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
-        let namespace = self.session.request.build_args.get(CACHE_NAMESPACE_ARG);
-        let id = namespace.map_or_else(|| id.clone(), |namespace| format!("{namespace}/{id}"));
+        let mut id = spec.id.clone().unwrap_or_else(|| target.to_string_lossy().into_owned());
+        if let Some(namespace) = self.session.request.build_args.get(CACHE_NAMESPACE_ARG) {
+            id = format!("{namespace}/{id}");
+        }
         let name = self.session.scope_key(CacheKey::new("cache").with(&id)).finish();
+
         let lock = builder.cache_lock(&name);
         match spec.sharing {
             Sharing::Shared => {}
@@ -200,24 +198,13 @@ impl Stage {
                 }
             },
         }
-        let (dir, mode, owner) = (builder.cache_mount_dir.join(name), spec.mode, spec.owner);
+
+        let dir = builder.cache_mount_dir.join(name);
+        let mode = spec.mode.unwrap_or(0o755);
+        let owner = spec.owner;
         spawn_blocking(move || {
-            let content = dir.join(CONTENT_DIR);
-            let create = || -> std::io::Result<()> {
-                fs::create_dir_all(&dir)?;
-                fs::write(dir.join(ID_FILE), &id)?;
-                if !content.exists() {
-                    fs::create_dir(&content)?;
-                    fs::set_permissions(
-                        &content,
-                        PermissionsExt::from_mode(mode.unwrap_or(0o755)),
-                    )?;
-                    chown(&content, Some(owner.0), Some(owner.1))?;
-                }
-                Ok(())
-            };
-            create().map_err(BuildError::io(format!("create cache {id}")))?;
-            Ok(content)
+            create_cache_dir(&dir, &id, mode, owner)
+                .map_err(BuildError::io(format!("create cache {id}")))
         })
         .await?
     }
@@ -233,6 +220,7 @@ impl Stage {
             let message = format!("secret {id} not found: not provided by the client");
             return if spec.is_required { Err(BuildError::Rejected(message)) } else { Ok(()) };
         };
+
         if let Some(name) = &spec.env {
             let value = String::from_utf8_lossy(&data);
             if name.is_empty() || name.contains(['=', '\0']) || value.contains('\0') {
@@ -244,10 +232,45 @@ impl Stage {
             mounts.secret_env.0.push(format!("{name}={value}"));
             return Ok(());
         }
-        let ((uid, gid), mode) = (spec.owner, spec.mode.unwrap_or(0o400));
+
+        let (uid, gid) = spec.owner;
+        let mode = spec.mode.unwrap_or(0o400);
         mounts.files.push(SecretFile { target, uid, gid, mode, data });
         Ok(())
     }
+}
+
+/// Returns the node at `source` and a digest of its contents. Performs blocking I/O.
+fn find_bind_source(tree: &Tree, source: &str) -> Result<(Node, String)> {
+    let walk =
+        tree.resolve(Path::new(source), true).map_err(BuildError::io(format!("find {source}")))?;
+    let Some(node) = walk.target() else {
+        return Err(BuildError::Rejected(format!("mount source \"{source}\" not found")));
+    };
+
+    let mut content = CacheKey::new("mount");
+    entries_for(node)?.hash_into(&mut content)?;
+    Ok((node.clone(), content.finish()))
+}
+
+/// Creates the cache mount `id` in `dir` unless it exists, and returns its data directory.
+fn create_cache_dir(
+    dir: &Path,
+    id: &str,
+    mode: u32,
+    (uid, gid): (u32, u32),
+) -> std::io::Result<PathBuf> {
+    fs::create_dir_all(dir)?;
+    // The modification time of this file is the time of the last use.
+    fs::write(dir.join(ID_FILE), id)?;
+
+    let content = dir.join(CONTENT_DIR);
+    if !content.exists() {
+        fs::create_dir(&content)?;
+        fs::set_permissions(&content, PermissionsExt::from_mode(mode))?;
+        chown(&content, Some(uid), Some(gid))?;
+    }
+    Ok(content)
 }
 
 /// Name of a single bind-mounted file within its temporary directory.
@@ -256,9 +279,10 @@ const SINGLE_FILE_NAME: &str = "file";
 /// Returns the entries for a directory's contents or for a single file.
 fn entries_for(node: &Node) -> Result<LayerEntries> {
     let mut entries = LayerEntries::new(Tree::default(), 0);
-    match node.is_dir() {
-        true => entries.add_dir_contents(node, Path::new("/"))?,
-        false => entries.add_file(node, &Path::new("/").join(SINGLE_FILE_NAME))?,
+    if node.is_dir() {
+        entries.add_dir_contents(node, Path::new("/"))?;
+    } else {
+        entries.add_file(node, &Path::new("/").join(SINGLE_FILE_NAME))?;
     }
     Ok(entries)
 }

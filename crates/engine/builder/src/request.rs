@@ -79,14 +79,19 @@ pub struct Request {
 impl Request {
     /// Rejects the options that a restricted build must not use.
     pub(crate) fn check_restriction(&self) -> Result<()> {
+        if self.restriction.is_none() {
+            return Ok(());
+        }
+
         let network = &self.network_settings.network;
-        let is_isolated = matches!(network, NetworkMode::Private | NetworkMode::None);
-        let option = match () {
-            () if self.restriction.is_none() => return Ok(()),
-            () if !is_isolated => "the network of the host or of a container",
-            () if !self.entitlements.is_empty() => "entitlements",
-            () if !self.cache_from.is_empty() => "images as cache sources",
-            () => return Ok(()),
+        let option = if !matches!(network, NetworkMode::Private | NetworkMode::None) {
+            "the network of the host or of a container"
+        } else if !self.entitlements.is_empty() {
+            "entitlements"
+        } else if !self.cache_from.is_empty() {
+            "images as cache sources"
+        } else {
+            return Ok(());
         };
         Err(BuildError::Rejected(format!("the build of a stack cannot use {option}")))
     }
@@ -143,6 +148,7 @@ impl Context {
             let name = download::fetch(images, url, None, dir.path()).await?;
             return Self::from_download(images, Self::new(Arc::new(dir)), &name).await;
         }
+
         let repository = Repository::parse(url)?;
         repository.fetch(git, images, dir.path(), false).await?;
         Self::new(Arc::new(dir)).subdir(repository.subdir).await
@@ -164,20 +170,10 @@ impl Context {
 
     /// Returns the context that consists of a subdirectory.
     pub(crate) async fn subdir(self, path: &str) -> Result<Self> {
-        let (tree, path) = (self.tree(), PathBuf::from(path));
-        let root = spawn_blocking(move || {
-            let context = || format!("find {}", path.display());
-            let walk = tree.resolve(&path, true).map_err(BuildError::io(context()))?;
-            let dir = walk.target().filter(|node| node.is_dir());
-            let missing = || {
-                BuildError::Rejected(format!(
-                    "directory {} not found in the build context",
-                    path.display()
-                ))
-            };
-            dir.map(|node| node.host_path().to_owned()).ok_or_else(missing)
-        });
-        Ok(Self { root: root.await??, ..self })
+        let tree = self.tree();
+        let path = PathBuf::from(path);
+        let root = spawn_blocking(move || find_dir(&tree, &path)).await??;
+        Ok(Self { root, ..self })
     }
 
     /// Extracts a context from a tar archive, which may be compressed.
@@ -195,7 +191,8 @@ impl Context {
 
     /// Reads a text file. Returns `None` if it does not exist.
     pub async fn read_text(&self, path: &str) -> Result<Option<String>> {
-        let (tree, path) = (self.tree(), path.to_owned());
+        let tree = self.tree();
+        let path = path.to_owned();
         spawn_blocking(move || read_file(&tree, Path::new(&path))).await?
     }
 
@@ -204,18 +201,21 @@ impl Context {
         if let Some(text) = &self.dockerfile {
             return Ok(text.clone());
         }
-        let (tree, path) = (self.tree(), path.to_owned());
+
+        let tree = self.tree();
+        let path = path.to_owned();
         spawn_blocking(move || {
             let (path, text) = find_dockerfile(&tree, path)?;
             let mut patterns = read_file(&tree, Path::new(DOCKERIGNORE))?.unwrap_or_default();
-            let ignore = Ignore::parse(&patterns).map_err(BuildError::Rejected)?;
-            let original_len = patterns.strip_suffix(&format!("\n{path}\n")).map(str::len);
-            if let Some(original_len) =
-                original_len.filter(|_| path.starts_with(TEMP_DOCKERFILE_PREFIX))
-            {
-                patterns.truncate(original_len);
+            let ignore = Ignore::parse(&patterns).map_err(BuildError::rejected)?;
+
+            // The random name that the CLI has appended would make `COPY . .` miss the cache.
+            let appended = format!("\n{path}\n");
+            if path.starts_with(TEMP_DOCKERFILE_PREFIX) && patterns.ends_with(&appended) {
+                patterns.truncate(patterns.len() - appended.len());
                 restore_file(&tree, Path::new(DOCKERIGNORE), &patterns)?;
             }
+
             for path in [path.as_str(), DOCKERIGNORE] {
                 if ignore.is_ignored(path) || path == EXTERNAL_DOCKERFILE {
                     remove_file(&tree, Path::new(path))?;
@@ -234,6 +234,19 @@ impl Context {
 /// Returns the display name of the Dockerfile at `path`.
 pub fn dockerfile_display_name(path: &str) -> &str {
     if path.starts_with(TEMP_DOCKERFILE_PREFIX) { "Dockerfile" } else { path }
+}
+
+/// Returns the host path of the directory at `path`.
+fn find_dir(tree: &Tree, path: &Path) -> Result<PathBuf> {
+    let context = format!("find {}", path.display());
+    let walk = tree.resolve(path, true).map_err(BuildError::io(context))?;
+    match walk.target() {
+        Some(node) if node.is_dir() => Ok(node.host_path().to_owned()),
+        _ => Err(BuildError::Rejected(format!(
+            "directory {} not found in the build context",
+            path.display()
+        ))),
+    }
 }
 
 /// Returns the path and contents of the Dockerfile. The default name may also be in lowercase.
@@ -261,6 +274,7 @@ fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
         let message = format!("{} is larger than {MAX_FILE_SIZE} bytes", path.display());
         return Err(BuildError::Rejected(message));
     }
+
     let bytes = std::fs::read(file.host_path()).map_err(BuildError::io(context()))?;
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
@@ -280,6 +294,6 @@ fn restore_file(tree: &Tree, path: &Path, text: &str) -> Result<()> {
 fn remove_file(tree: &Tree, path: &Path) -> Result<()> {
     let context = format!("remove {} from the context", path.display());
     let walk = tree.resolve(path, false).map_err(BuildError::io(context.clone()))?;
-    let host_path: Option<PathBuf> = walk.target().map(|node| node.host_path().to_owned());
-    host_path.map_or(Ok(()), std::fs::remove_file).map_err(BuildError::io(context))
+    let Some(file) = walk.target() else { return Ok(()) };
+    std::fs::remove_file(file.host_path()).map_err(BuildError::io(context))
 }

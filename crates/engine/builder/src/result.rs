@@ -45,6 +45,7 @@ impl BuildResult {
         if let Some(id) = &self.state.image_id {
             return self.tag(id.clone(), names).await;
         }
+
         let ImageParts { new_image, layers, history } = self.to_image_parts();
         let image = self.images.assemble(new_image, layers, history).await?;
         if self.dialect.is_classic() {
@@ -60,12 +61,15 @@ impl BuildResult {
         let tree = Tree::new(self.images.unpack_layers(&state.layers).await?);
         let merged_count = state.layers.drain(state.base.layer_count..).len();
         let base_tree = Tree::new(self.images.unpack_layers(&state.layers).await?);
+
         let entries = spawn_blocking(move || LayerEntries::difference(base_tree, &tree)).await??;
         let write = move |output| entries.write(output, None);
         let layer = self.images.add_layer(&state.layers, &self.lease, write).await?;
+
         for entry in &mut state.history[state.base.history_len..] {
             // Without its layer, the step can no longer serve as a cache source.
-            (entry.empty_layer, entry.comment) = (true, String::new());
+            entry.empty_layer = true;
+            entry.comment.clear();
         }
         state.history.push(History {
             created: state.created.clone(),
@@ -73,6 +77,7 @@ impl BuildResult {
             empty_layer: layer.is_none(),
             ..History::default()
         });
+
         state.layers.extend(layer);
         state.image_id = None;
         Ok(Self { state: Arc::new(state), ..self.clone() })
@@ -80,22 +85,28 @@ impl BuildResult {
 
     /// Adds one image per platform to the image store and tags their index with `names`.
     pub async fn store_all(results: &[Self], names: &[String]) -> Result<BuiltImage> {
-        let [first, _, ..] = results else {
-            let no_images = || BuildError::Rejected("no image to store".to_owned());
-            return results.first().ok_or_else(no_images)?.store(names).await;
+        let first = match results {
+            [] => return Err(BuildError::rejected("no image to store")),
+            [only] => return only.store(names).await,
+            [first, ..] => first,
         };
-        let (mut manifests, mut native_id) = (Vec::new(), None);
+
+        let mut manifests = Vec::new();
+        let mut native_id = None;
         for result in results {
             let built = result.store(&[]).await?;
-            native_id = native_id.or_else(|| {
-                result.platform().is_compatible_with(&Platform::host()).then(|| built.id.clone())
-            });
+            if native_id.is_none() && result.platform().is_compatible_with(&Platform::host()) {
+                native_id = Some(built.id.clone());
+            }
             manifests.push(IndexEntrySpec { image: built.id, ..IndexEntrySpec::default() });
         }
+
+        // Without a name, no index is created. The native image, or else the first, is reported.
         let Some((name, aliases)) = names.split_first() else {
             let id = native_id.or_else(|| manifests.into_iter().next().map(|first| first.image));
             return first.tag(id.unwrap_or_default(), &[]).await;
         };
+
         let digest = first.images.create_index(name, manifests, false).await?;
         let built = first.tag(name.clone(), aliases).await?;
         let names = [vec![ImageRef::parse(name)?.tagged_name()], built.names].concat();
@@ -119,8 +130,8 @@ impl BuildResult {
         names: &[String],
         output: impl Write + Send + 'static,
     ) -> Result<String> {
-        let no_images = || BuildError::Rejected("no image to export".to_owned());
-        let images = &results.first().ok_or_else(no_images)?.images;
+        let images =
+            &results.first().ok_or_else(|| BuildError::rejected("no image to export"))?.images;
         Ok(images.export(results.iter().map(Self::to_image_parts).collect(), names, output).await?)
     }
 

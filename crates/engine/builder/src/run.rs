@@ -37,10 +37,11 @@ impl Stage {
         let settings = self.network_settings_for(&run)?;
         let mut key = CacheKey::new("run").with(self.state.chain_id());
         let planned = self.plan_mounts(&run.mounts, &mut key).await?;
+
         let Invocation { args, script } = self.invocation(run);
         let build_args = self.build_arg_env();
         let config = &self.state.config;
-        let key = key
+        let mut key = key
             .with_all(&args)
             .with(script.as_deref().unwrap_or_default())
             .with_all(&config.env)
@@ -48,7 +49,11 @@ impl Stage {
             .with(&config.user)
             .with(&config.working_dir)
             .with(format!("{:?}", settings.network));
-        let key = self.finish_key(self.session.request.hostname.iter().fold(key, CacheKey::with));
+        if let Some(hostname) = &self.session.request.hostname {
+            key.add(hostname);
+        }
+        let key = self.finish_key(key);
+
         let command = args.join(" ");
         let created_by = match build_args.as_slice() {
             [] => format!("RUN {command}"),
@@ -58,16 +63,25 @@ impl Stage {
                 truncate_created_by(build_args.join(" "))
             ),
         };
+
         if self.apply_cached(&key, &created_by).await? {
             return Ok(true);
         }
+
         emulation::check_can_run(self.state.platform.as_ref().unwrap_or(&self.session.platform))
             .await?;
         let mut mounts = self.open_mounts(planned, &self.tree().await?).await?;
         if let Some(text) = script {
-            let (target, data) = (PathBuf::from(SCRIPT_PATH), Zeroizing::new(text.into_bytes()));
-            mounts.files.push(SecretFile { target, uid: 0, gid: 0, mode: 0o555, data });
+            let data = Zeroizing::new(text.into_bytes());
+            mounts.files.push(SecretFile {
+                target: PathBuf::from(SCRIPT_PATH),
+                uid: 0,
+                gid: 0,
+                mode: 0o555,
+                data,
+            });
         }
+
         let env =
             self.proxy_env().chain(build_args).chain(std::mem::take(&mut mounts.env)).collect();
         let layer = self.execute(args, env, settings, mounts).await?;
@@ -82,10 +96,13 @@ impl Stage {
 
     /// Returns the client's proxy variables, except any that the Dockerfile sets.
     fn proxy_env(&self) -> impl Iterator<Item = String> {
-        let is_unset =
-            |name: &str| !self.state.has_env(name) && !self.state.build_args.contains_key(name);
-        let proxies = self.session.global_args.proxies().filter(move |(name, _)| is_unset(name));
-        proxies.map(|(name, value)| format!("{name}={value}"))
+        self.session
+            .global_args
+            .proxies()
+            .filter(|(name, _)| {
+                !self.state.has_env(name) && !self.state.build_args.contains_key(*name)
+            })
+            .map(|(name, value)| format!("{name}={value}"))
     }
 
     /// Returns the network settings for a `RUN` instruction after checking its `--network` and `--security` options.
@@ -104,6 +121,7 @@ impl Stage {
                 return Err(BuildError::Rejected(message));
             }
         }
+
         if settings.network != NetworkMode::Private {
             settings.endpoints.clear();
         }
@@ -116,11 +134,13 @@ impl Stage {
     }
 
     fn invocation(&self, run: Run) -> Invocation {
-        let (Command::Shell(line), false) = (&run.command, run.heredocs.is_empty()) else {
-            return Invocation { args: self.state.command_args(run.command), script: None };
+        let line = match &run.command {
+            Command::Shell(line) if !run.heredocs.is_empty() => line,
+            _ => return Invocation { args: self.state.command_args(run.command), script: None },
         };
-        let is_whole_command = |heredoc: &&Heredoc| heredoc.marker == *line;
-        match run.heredocs.first().filter(is_whole_command) {
+
+        // In `RUN <<EOF`, the heredoc is the whole command.
+        match run.heredocs.first().filter(|heredoc| heredoc.marker == *line) {
             Some(Heredoc { content, .. }) if content.starts_with("#!") => {
                 Invocation { args: vec![SCRIPT_PATH.to_owned()], script: Some(content.clone()) }
             }
@@ -130,11 +150,10 @@ impl Stage {
             }
             // Pass the heredocs inline for the shell to interpret.
             None => {
-                let heredocs = run
-                    .heredocs
-                    .iter()
-                    .map(|heredoc| format!("\n{}{}", heredoc.content, heredoc.delimiter));
-                let text = format!("{line}{}", heredocs.collect::<String>());
+                let mut text = line.clone();
+                for heredoc in &run.heredocs {
+                    text += &format!("\n{}{}", heredoc.content, heredoc.delimiter);
+                }
                 Invocation { args: self.state.command_args(Command::Shell(text)), script: None }
             }
         }
@@ -148,7 +167,8 @@ impl Stage {
         settings: ContainerSettings,
         mut mounts: RunMounts,
     ) -> Result<Option<Layer>> {
-        let (containers, engine) = (&self.session.builder.containers, &self.session.builder.engine);
+        let containers = &self.session.builder.containers;
+        let engine = &self.session.builder.engine;
         let request = &self.session.request;
         let command = args.join(" ");
         let spec = ContainerSpec {
@@ -167,24 +187,29 @@ impl Stage {
             log: LogLimits { max_size: 0, ..LogLimits::default() },
             ..ContainerSpec::default()
         };
+
         let id = containers.create_build_step(spec, settings, self.rootfs().await?).await?.id;
         let container = ContainerGuard { containers: containers.clone(), id: Some(id.clone()) };
         self.progress.emit(EventKind::ContainerCreated(id.clone())).await;
+
         let attached = engine.attach(&id).await?;
-        let (files, env) =
-            (std::mem::take(&mut mounts.files), std::mem::take(&mut mounts.secret_env));
-        containers.start_with_secrets(&id, files, env).await?;
+        let files = std::mem::take(&mut mounts.files);
+        let secret_env = std::mem::take(&mut mounts.secret_env);
+        containers.start_with_secrets(&id, files, secret_env).await?;
         if let Some((mut output, _)) = attached.wait_for_start().await {
             while let Some((stream, bytes)) = output.next().await {
                 self.progress.emit(EventKind::Output(stream, bytes)).await;
             }
         }
+
         let status = engine.wait(&id).await?;
         if status.code != 0 {
             self.release(container, status.code).await?;
             return Err(BuildError::CommandFailed { command, code: status.code });
         }
-        let (parents, max_mtime) = (&self.state.layers, self.session.source_date_epoch);
+
+        let parents = &self.state.layers;
+        let max_mtime = self.session.source_date_epoch;
         let mount_points = std::mem::take(&mut mounts.mount_points);
         let layer =
             engine.commit_layer(&id, parents, &self.session.lease, mount_points, max_mtime).await?;

@@ -37,12 +37,13 @@ impl BuilderState {
     pub fn cache_lock(&self, name: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.cache_mount_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
-        let existing = locks.get(name).and_then(Weak::upgrade);
-        existing.unwrap_or_else(|| {
-            let lock = Arc::default();
-            locks.insert(name.to_owned(), Arc::downgrade(&lock));
-            lock
-        })
+        if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {
+            return lock;
+        }
+
+        let lock = Arc::default();
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 }
 
@@ -93,11 +94,17 @@ impl BuildSession {
 
     /// Turns a state into a result by setting its creation time and platform.
     pub fn result(&self, mut state: ImageState) -> BuildResult {
-        let created = state.created.take().filter(|_| self.source_date_epoch.is_none());
-        state.created = created.or_else(|| Some(self.layer_created_at()));
+        if state.created.is_none() || self.source_date_epoch.is_some() {
+            state.created = Some(self.layer_created_at());
+        }
         state.platform = Some(self.platform.clone());
-        // BuildKit creates an image even for a stage without steps.
-        state.image_id.take_if(|_| !self.is_classic() || self.source_date_epoch.is_some());
+
+        // For a stage without steps, only the classic builder returns the base image itself, and
+        // only if its creation time stays the same.
+        if !self.is_classic() || self.source_date_epoch.is_some() {
+            state.image_id = None;
+        }
+
         BuildResult {
             images: self.images().clone(),
             lease: self.lease.clone(),

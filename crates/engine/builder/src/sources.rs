@@ -36,24 +36,22 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
             "source path is too long: {length} bytes, the maximum is {MAX_PATH}"
         )));
     }
+
     let context = || format!("find {pattern}");
     let root = tree.root().map_err(BuildError::io(context()))?;
     let (base, relative) = pattern.split_once("/./").unwrap_or(("", pattern));
-    let split_components = |text: &str| -> Vec<String> {
-        let clean = crate::image_state::normalize_path(&Path::new("/").join(text));
-        let names = clean.iter().skip(1).map(|name| name.to_string_lossy().into_owned());
-        names.collect()
-    };
     let mut matches = Vec::new();
     if let Some(root) = root {
-        let components: Vec<String> =
-            split_components(base).into_iter().chain(split_components(relative)).collect();
-        let stripped_components = split_components(base).len();
+        let mut components = split_components(base);
+        let stripped_components = components.len();
+        components.extend(split_components(relative));
+
         let mut search =
             Search { tree, matches: Vec::new(), path_ids: HashMap::new(), stripped_components };
         search.run(root, &components).map_err(BuildError::io(context()))?;
         matches = search.matches;
     }
+
     if matches.is_empty() && !Glob::has_wildcards(pattern) {
         let message = format!(
             "\"{pattern}\": not found or excluded by .dockerignore (stat {pattern}: file does not \
@@ -62,6 +60,11 @@ pub fn find(tree: &Tree, pattern: &str) -> Result<Vec<SourceMatch>> {
         return Err(BuildError::Rejected(message));
     }
     Ok(matches)
+}
+
+fn split_components(path: &str) -> Vec<String> {
+    let clean = crate::image_state::normalize_path(&Path::new("/").join(path));
+    clean.iter().skip(1).map(|name| name.to_string_lossy().into_owned()).collect()
 }
 
 struct Search<'a> {
@@ -76,7 +79,9 @@ struct Search<'a> {
 impl Search<'_> {
     /// Searches for `names` under `root`. Uses an explicit stack because deep directory trees could overflow the call stack.
     fn run(&mut self, root: Node, names: &[String]) -> std::io::Result<()> {
-        let (mut visited, mut stack) = (HashSet::new(), vec![(root, names, PathBuf::new())]);
+        let mut visited = HashSet::new();
+        // Each item is a node, the names that remain to be matched below it, and its path.
+        let mut stack = vec![(root, names, PathBuf::new())];
         while let Some((node, names, path)) = stack.pop() {
             let next = self.path_ids.len();
             let path_id = *self.path_ids.entry(path.clone()).or_insert(next);
@@ -86,6 +91,7 @@ impl Search<'_> {
             if visited.len() > MAX_VISITS {
                 return Err(std::io::Error::other("pattern visits too many paths"));
             }
+
             let Some((name, remaining)) = names.split_first() else {
                 self.add_match(node, &path)?;
                 continue;
@@ -93,18 +99,18 @@ impl Search<'_> {
             if !node.is_dir() {
                 continue;
             }
+
             // Push in reverse, so that children are visited in order.
             for (child_name, child) in self.children(&node, name)?.into_iter().rev() {
                 let path = path.join(child_name);
-                match name == GLOBSTAR {
-                    // A symlink to an ancestor would create a cycle.
-                    true if child.path.starts_with(&node.path) && child.is_dir() => {
-                        stack.push((child, names, path));
-                    }
-                    true => {}
-                    false => stack.push((child, remaining, path)),
+                if name != GLOBSTAR {
+                    stack.push((child, remaining, path));
+                } else if child.is_dir() && child.path.starts_with(&node.path) {
+                    // `**` does not follow symlinks out of the directory, which could form a cycle.
+                    stack.push((child, names, path));
                 }
             }
+            // `**` also matches zero directories.
             if name == GLOBSTAR {
                 stack.push((node, remaining, path));
             }
@@ -124,16 +130,21 @@ impl Search<'_> {
 
     /// Returns the entries in a directory that match a name or pattern.
     fn children(&self, dir: &Node, name: &str) -> std::io::Result<Vec<(OsString, Node)>> {
-        let names: Vec<OsString> = match Glob::has_wildcards(name) {
-            true => {
-                let glob = Glob::parse_path_pattern(name).map_err(std::io::Error::other)?;
-                let names = Tree::children(dir)?.into_keys();
-                names.filter(|name| glob.matches(&name.to_string_lossy())).collect()
-            }
-            false => vec![name.into()],
+        let names: Vec<OsString> = if Glob::has_wildcards(name) {
+            let glob = Glob::parse_path_pattern(name).map_err(std::io::Error::other)?;
+            let names = Tree::children(dir)?.into_keys();
+            names.filter(|name| glob.matches(&name.to_string_lossy())).collect()
+        } else {
+            vec![name.into()]
         };
-        let child = |name: OsString| Ok(self.child(dir, &name)?.map(|child| (name, child)));
-        names.into_iter().filter_map(|name| child(name).transpose()).collect()
+
+        let mut children = Vec::new();
+        for name in names {
+            if let Some(child) = self.child(dir, &name)? {
+                children.push((name, child));
+            }
+        }
+        Ok(children)
     }
 
     /// Returns the named entry of a directory, following symlinks.

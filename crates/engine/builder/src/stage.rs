@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use swarm_dockerfile::{Base, Budget, Command, Instruction, PlannedStage, Step, parse_trigger};
-use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Tree};
+use swarm_image::{CachedStep, Image, ImageError, Layer, Platform, PullOptions, Restriction, Tree};
 use swarm_reference::ImageRef;
 use tokio::task::spawn_blocking;
 
@@ -46,6 +46,24 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
+    /// Creates a stage whose first step has the build-wide number `next_step`.
+    pub fn new(
+        session: Arc<BuildSession>,
+        planned: &PlannedStage,
+        next_step: usize,
+        progress: ProgressWriter,
+    ) -> Self {
+        Self {
+            session,
+            index: planned.index,
+            dependencies: planned.dependencies.clone(),
+            next_step,
+            state: ImageState::default(),
+            metadata_size: 0,
+            progress,
+        }
+    }
+
     /// Builds the stage and returns the resulting image state.
     pub async fn build(mut self, planned: &PlannedStage) -> Result<ImageState> {
         let session = self.session.clone();
@@ -53,11 +71,13 @@ impl Stage {
         self.start_step(0, &stage.text).await;
         let result = self.load_base(planned).await;
         self.progress.finish_step(result, (stage.line, stage.line)).await?;
+
         for (index, step) in stage.steps.iter().enumerate() {
             self.start_step(index + 1, &step.text).await;
             let result = self.execute_step(step, session.dockerfile.escape).await;
             self.progress.finish_step(result, step.lines).await?;
         }
+
         if session.is_classic() && self.index != session.target {
             self.store_stage().await?;
         }
@@ -79,25 +99,16 @@ impl Stage {
                 session.dockerfile.plan_stage(index, &|name| session.global_args.get(name))?;
             let position = Position { stage: index, step: 0 };
             let progress = ProgressWriter { position, ..self.progress.clone() };
-            let (dependencies, state) = (planned.dependencies.clone(), ImageState::default());
-            let stage = Stage {
-                session,
-                index,
-                dependencies,
-                next_step: 1,
-                state,
-                metadata_size: 0,
-                progress,
-            };
-            stage.build(&planned).await.map(Arc::new)
+            Stage::new(session, &planned, 1, progress).build(&planned).await.map(Arc::new)
         })
     }
 
     async fn start_step(&mut self, step: usize, text: &str) {
         self.progress.position.step = step;
-        let (number, total, text) = (self.next_step, self.session.total_steps, text.to_owned());
+        let number = self.next_step;
         self.next_step += 1;
-        self.progress.emit(EventKind::Started { number, total, text }).await;
+        let total = self.session.total_steps;
+        self.progress.emit(EventKind::Started { number, total, text: text.to_owned() }).await;
     }
 
     async fn load_base(&mut self, planned: &PlannedStage) -> Result<()> {
@@ -138,6 +149,7 @@ impl Stage {
                 }
             },
         }
+
         self.update_metadata_size()?;
         self.run_triggers(stage.line).await
     }
@@ -145,17 +157,17 @@ impl Stage {
     /// Updates the build's metadata size and enforces the limit. All stages remain in memory until the build finishes,
     /// and a few lines can inflate each one.
     fn update_metadata_size(&mut self) -> Result<()> {
-        let length = self.state.metadata_size();
+        let size = self.state.metadata_size();
+        let previous_size = std::mem::replace(&mut self.metadata_size, size);
+
         let mut total = self.session.metadata_size.lock();
-        *total = *total + length - std::mem::replace(&mut self.metadata_size, length);
-        match *total {
-            0..=MAX_METADATA_SIZE => Ok(()),
-            _ => {
-                let message =
-                    format!("total image metadata of all stages exceeds {MAX_METADATA_SIZE} bytes");
-                Err(BuildError::Rejected(message))
-            }
+        *total = *total + size - previous_size;
+        if *total > MAX_METADATA_SIZE {
+            let message =
+                format!("total image metadata of all stages exceeds {MAX_METADATA_SIZE} bytes");
+            return Err(BuildError::Rejected(message));
         }
+        Ok(())
     }
 
     /// Executes the `ONBUILD` triggers of the base image.
@@ -172,8 +184,8 @@ impl Stage {
 
     /// Uses the files of a named context as the base layer.
     async fn use_context_as_base(&mut self, files: &Context, created_by: &str) -> Result<()> {
-        let (tree, now, max_mtime) =
-            (files.tree(), self.session.file_mtime(), self.session.source_date_epoch);
+        let tree = files.tree();
+        let now = self.session.file_mtime();
         let (entries, key) = spawn_blocking(move || -> Result<_> {
             let mut entries = LayerEntries::new(Tree::default(), now);
             if let Some(root) = tree.root().map_err(BuildError::io("read build context"))? {
@@ -184,73 +196,99 @@ impl Stage {
             Ok((entries, key))
         })
         .await??;
+
+        let max_mtime = self.session.source_date_epoch;
         let write = move |output| entries.write(output, max_mtime);
         self.add_layer(key, created_by.to_owned(), write).await.map(drop)
     }
 
     /// Returns an image from the local store, pulling it if necessary.
     async fn resolve_image(&self, name: &str, platform: &Platform) -> Result<Image> {
-        let (session, images) = (&self.session, self.session.images());
+        let session = &self.session;
         let name = match session.named_context(name) {
             Some(NamedContext::Image(replacement)) => replacement.as_str(),
             _ => name,
         };
-        let reference = match name.len() {
-            ..MIN_ID_LEN => ImageRef::parse(name)?.tagged_name(),
-            _ => name.to_owned(),
+        let reference = if name.len() < MIN_ID_LEN {
+            ImageRef::parse(name)?.tagged_name()
+        } else {
+            name.to_owned()
         };
+
         let restriction = match &session.request.restriction {
             Some(restriction) => Some(restriction.for_image(&ImageRef::parse(name)?)),
             None => None,
         };
-        let local = match (session.request.pull, &restriction) {
-            (true, _) => Ok(None),
-            (false, None) => images.get_for_platform(&reference, platform).await.map(Some),
-            (false, Some(restriction)) => {
-                let image = images.get_allowed(&reference, Some(restriction)).await;
-                image.map(|image| image.platform.is_compatible_with(platform).then_some(image))
-            }
-        };
-        let local = match local {
-            Err(ImageError::NotFound(_)) => None,
-            local => local?,
-        };
-        let image = match local {
+
+        let image = match self.find_local_image(&reference, platform, restriction.as_ref()).await? {
             Some(image) => image,
-            None => {
-                self.progress.emit(EventKind::Pulling(name.to_owned())).await;
-                let auth =
-                    session.credentials.registry_auth(&ImageRef::parse(name)?.registry).await;
-                // Do not tag a foreign-platform image, so that the name keeps referring to the native image. A restricted pull
-                // creates no tag.
-                let unnamed =
-                    restriction.is_none() && !is_same_platform(platform, &Platform::host());
-                let platform = Some(platform.clone());
-                let restriction = restriction.clone();
-                let options =
-                    PullOptions { auth, platform, unnamed, restriction, ..PullOptions::default() };
-                images.pull(name, options, |_| {}).await?
-            }
+            None => self.pull_image(name, platform, restriction.clone()).await?,
         };
+
         session.lease.add(&image.layers);
         self.admit(&reference, &image, restriction).await?;
         Ok(image)
+    }
+
+    /// Returns `None` if the image must be pulled.
+    async fn find_local_image(
+        &self,
+        reference: &str,
+        platform: &Platform,
+        restriction: Option<&Restriction>,
+    ) -> Result<Option<Image>> {
+        if self.session.request.pull {
+            return Ok(None);
+        }
+
+        let images = self.session.images();
+        let result = match restriction {
+            Some(_) => images.get_allowed(reference, restriction).await,
+            None => images.get_for_platform(reference, platform).await,
+        };
+        match result {
+            // `get_allowed` does not select by platform.
+            Ok(image) if restriction.is_some() && !image.platform.is_compatible_with(platform) => {
+                Ok(None)
+            }
+            Ok(image) => Ok(Some(image)),
+            Err(ImageError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn pull_image(
+        &self,
+        name: &str,
+        platform: &Platform,
+        restriction: Option<Restriction>,
+    ) -> Result<Image> {
+        self.progress.emit(EventKind::Pulling(name.to_owned())).await;
+        let auth = self.session.credentials.registry_auth(&ImageRef::parse(name)?.registry).await;
+
+        // Do not tag a foreign-platform image, so that the name keeps referring to the native
+        // image. A restricted pull creates no tag.
+        let unnamed = restriction.is_none() && !is_same_platform(platform, &Platform::host());
+        let platform = Some(platform.clone());
+        let options =
+            PullOptions { auth, platform, unnamed, restriction, ..PullOptions::default() };
+        Ok(self.session.images().pull(name, options, |_| {}).await?)
     }
 
     /// Returns the cache to use for this stage.
     fn cache(&self) -> &Cache {
         let name = self.session.dockerfile.stages[self.index].name.as_ref();
         let mut uncached = self.session.request.no_cache_stages.iter();
-        match name.is_some_and(|name| uncached.any(|stage| stage.eq_ignore_ascii_case(name))) {
-            true => &Cache::Disabled,
-            false => &self.session.cache,
-        }
+        let is_disabled =
+            name.is_some_and(|name| uncached.any(|stage| stage.eq_ignore_ascii_case(name)));
+        if is_disabled { &Cache::Disabled } else { &self.session.cache }
     }
 
     async fn execute_step(&mut self, step: &Step, escape: char) -> Result<()> {
         let lookup = |name: &str| self.state.variable(name);
-        let instruction = step.instruction.clone().expand(escape, &lookup);
-        let instruction = instruction.map_err(BuildError::Rejected)?;
+        let instruction =
+            step.instruction.clone().expand(escape, &lookup).map_err(BuildError::rejected)?;
+
         let created_by = step.text.clone();
         let is_cached = match instruction {
             Instruction::Add(copy) => self.copy(copy, true, created_by).await?,
@@ -260,8 +298,7 @@ impl Stage {
             }
             Instruction::Workdir(path) if !self.has_dir(&path).await? => {
                 let is_cached = self.create_dir(&path, created_by).await?;
-                let result = self.state.apply(Instruction::Workdir(path));
-                result.map_err(BuildError::Rejected)?;
+                self.state.apply(Instruction::Workdir(path)).map_err(BuildError::rejected)?;
                 is_cached
             }
             other if self.session.is_classic() => {
@@ -273,6 +310,7 @@ impl Stage {
                 self.cache().record_empty_step(&self.session.builder.empty_steps, &key)
             }
         };
+
         if is_cached {
             self.progress.emit(EventKind::Cached).await;
         }
@@ -294,6 +332,7 @@ impl Stage {
             Instruction::Volume(paths) => self.check_volumes(paths.clone()).await?,
             _ => {}
         }
+
         let created_by = cache::history_text(&instruction, source);
         let key = self.apply_config(instruction, escape)?;
         let key = self.finish_key(key);
@@ -311,26 +350,29 @@ impl Stage {
         if let Instruction::Arg(arguments) = &instruction {
             let budget = Budget::default();
             for argument in arguments {
+                // In the classic dialect, `ENV` overrides `ARG`.
                 if self.session.is_classic() && self.state.has_env(&argument.name) {
                     continue;
                 }
                 let lookup = |name: &str| self.state.variable(name);
                 let default = argument
                     .expand_default(escape, &lookup, &budget)
-                    .map_err(BuildError::Rejected)?;
+                    .map_err(BuildError::rejected)?;
                 if let Some(value) = self.session.global_args.stage_arg_value(argument, default) {
                     key.add(&value);
                     self.state.build_args.insert(argument.name.clone(), value);
                 }
             }
         }
+
         key.add(format!("{instruction:?}"));
-        self.state.apply(instruction).map_err(BuildError::Rejected)?;
+        self.state.apply(instruction).map_err(BuildError::rejected)?;
         Ok(key)
     }
 
     async fn has_dir(&self, path: &str) -> Result<bool> {
-        let (tree, path) = (self.tree().await?, self.state.resolve_path(path));
+        let tree = self.tree().await?;
+        let path = self.state.resolve_path(path);
         spawn_blocking(move || {
             let walk = tree.resolve(&path, true);
             let context = format!("find {} in the image", path.display());
@@ -341,11 +383,13 @@ impl Stage {
 
     /// Creates a directory owned by the image's user.
     async fn create_dir(&mut self, path: &str, created_by: String) -> Result<bool> {
-        let (tree, path, now) =
-            (self.tree().await?, self.state.resolve_path(path), self.session.file_mtime());
+        let tree = self.tree().await?;
+        let path = self.state.resolve_path(path);
+        let now = self.session.file_mtime();
         let user = self.state.config.user.clone();
         let key = CacheKey::new("dir").with(self.state.chain_id()).with(&user);
         let key = key.with(path.as_os_str().as_encoded_bytes());
+
         let write = move |output: PipeWriter| {
             let owner =
                 if user.is_empty() { Ok((0, 0)) } else { chown::resolve_owner(&tree, &user) };
@@ -368,8 +412,9 @@ impl Stage {
         if self.apply_cached(&key, &created_by).await? {
             return Ok(true);
         }
-        let (images, parents) = (self.session.images(), &self.state.layers);
-        let layer = images.add_layer(parents, &self.session.lease, write).await?;
+
+        let layer =
+            self.session.images().add_layer(&self.state.layers, &self.session.lease, write).await?;
         self.commit_step(key, created_by, layer).await?;
         Ok(false)
     }
@@ -396,6 +441,7 @@ impl Stage {
         let Some(cached) = self.cache().find(self.session.images(), key).await? else {
             return Ok(false);
         };
+
         if cached.has_layer
             && let Some(layer) = cached.layers.last()
         {
@@ -404,6 +450,7 @@ impl Stage {
             let chain_id = Layer::compute_chain_id(parent, &layer.diff_id);
             self.state.layers.push(Layer { chain_id, ..layer.clone() });
         }
+
         if cached.has_layer || self.session.is_classic() {
             self.state.created = cached.created;
         }
@@ -425,6 +472,7 @@ impl Stage {
         }
         self.state.layers.extend(layer);
         push_history(&mut self.state, &key, created_by.clone(), has_layer);
+
         let now = cache::unix_now();
         let step = CachedStep {
             key,
@@ -450,21 +498,23 @@ impl Stage {
         let file = &self.session.dockerfile;
         // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and deadlock. Only allow
         // planned dependencies.
-        let find_later_stage = || {
+        let stage = file.find_stage(name, self.index).or_else(|| {
             file.find_source_stage(name, self.index)
                 .filter(|index| self.dependencies.contains(index))
-        };
-        let stage = file.find_stage(name, self.index).or_else(find_later_stage);
+        });
+
         let layers = match (stage, self.session.named_context(name)) {
             (Some(index), _) => self.dependency_state(index).await?.layers.clone(),
             (None, Some(NamedContext::Files(files))) => return Ok(files.tree()),
             (None, Some(NamedContext::Build(result))) => result.state.layers.clone(),
             (None, _) => {
-                let invalid = |error| BuildError::InvalidFrom {
-                    name: name.to_owned(),
-                    source: Box::new(error),
-                };
-                self.resolve_image(name, &self.session.platform).await.map_err(invalid)?.layers
+                let image = self.resolve_image(name, &self.session.platform).await;
+                image
+                    .map_err(|error| BuildError::InvalidFrom {
+                        name: name.to_owned(),
+                        source: Box::new(error),
+                    })?
+                    .layers
             }
         };
         Ok(Tree::new(self.session.images().unpack_layers(&layers).await?))
@@ -475,10 +525,12 @@ impl Stage {
 pub(crate) fn missing_paths(tree: &Tree, path: &Path) -> Result<Vec<std::path::PathBuf>> {
     let context = format!("find {} in the image", path.display());
     let walk = tree.resolve(path, true).map_err(BuildError::io(context))?;
+
     let mut current = walk.resolved.last().map_or("/".into(), |node| node.path.clone());
-    let next = |name| {
+    let mut missing = Vec::new();
+    for name in &walk.missing {
         current.push(name);
-        current.clone()
-    };
-    Ok(walk.missing.iter().map(next).collect())
+        missing.push(current.clone());
+    }
+    Ok(missing)
 }

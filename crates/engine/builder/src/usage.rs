@@ -49,22 +49,27 @@ pub struct PrunePolicy {
 impl PrunePolicy {
     /// Returns whether a record passes the filters.
     pub fn matches(&self, record: &CacheRecord) -> bool {
-        let has_prefix = |prefix: &String| record.id.starts_with(prefix);
         (self.include_shared || !record.is_shared)
             && self.until.is_none_or(|until| record.last_used <= until)
-            && (self.id_prefixes.is_empty() || self.id_prefixes.iter().any(has_prefix))
+            && (self.id_prefixes.is_empty()
+                || self.id_prefixes.iter().any(|prefix| record.id.starts_with(prefix)))
     }
 
     fn select(&self, mut records: Vec<CacheRecord>) -> Vec<CacheRecord> {
-        let unshared_size = |record: &CacheRecord| if record.is_shared { 0 } else { record.size };
-        let mut total: u64 = records.iter().map(unshared_size).sum();
+        let mut unshared_size: u64 =
+            records.iter().filter(|record| !record.is_shared).map(|record| record.size).sum();
         records.sort_by_key(|record| record.last_used);
-        records.retain(|record| {
-            let is_removed = self.matches(record) && self.keep_bytes.is_none_or(|max| total > max);
-            total -= if is_removed { unshared_size(record) } else { 0 };
-            is_removed
-        });
-        records
+
+        let mut selected = Vec::new();
+        for record in records {
+            if self.matches(&record) && self.keep_bytes.is_none_or(|max| unshared_size > max) {
+                if !record.is_shared {
+                    unshared_size -= record.size;
+                }
+                selected.push(record);
+            }
+        }
+        selected
     }
 }
 
@@ -79,17 +84,24 @@ impl Builder {
                 image_layers.extend(image.layers.into_iter().map(|layer| layer.digest));
             }
         }
-        let step = |step: CachedStep| CacheRecord {
-            size: step.size(),
-            is_shared: step.layers.last().is_some_and(|layer| image_layers.contains(&layer.digest)),
-            id: step.key,
-            is_cache_mount: false,
-            description: step.created_by,
-            created: step.created_at,
-            last_used: step.used_at,
-            usage_count: step.uses,
-        };
-        let mut records: Vec<CacheRecord> = images.cached_steps().into_iter().map(step).collect();
+
+        let mut records = Vec::new();
+        for step in images.cached_steps() {
+            records.push(CacheRecord {
+                size: step.size(),
+                is_shared: step
+                    .layers
+                    .last()
+                    .is_some_and(|layer| image_layers.contains(&layer.digest)),
+                id: step.key,
+                is_cache_mount: false,
+                description: step.created_by,
+                created: step.created_at,
+                last_used: step.used_at,
+                usage_count: step.uses,
+            });
+        }
+
         let dir = self.inner.cache_mount_dir.clone();
         records.extend(spawn_blocking(move || list_cache_mounts(&dir)).await??);
         Ok(records)
@@ -101,8 +113,10 @@ impl Builder {
         let (cache_mounts, steps): (Vec<_>, Vec<_>) =
             selected.into_iter().partition(|usage| usage.is_cache_mount);
         let keys: BTreeSet<String> = steps.into_iter().map(|usage| usage.id).collect();
+
         let images = self.inner.engine.images();
         let (mut ids, mut freed) = images.prune_steps(move |step| keys.contains(&step.key)).await?;
+
         for CacheRecord { id, size, .. } in cache_mounts {
             // Skip cache mounts that are in use.
             let Ok(lock) = self.inner.cache_lock(&id).try_lock_owned() else { continue };
@@ -135,21 +149,16 @@ impl Builder {
 
 /// Lists the directories of `RUN --mount=type=cache`.
 fn list_cache_mounts(caches: &Path) -> Result<Vec<CacheRecord>> {
-    let context = || "list cache mounts";
+    let context = "list cache mounts";
     let entries = match fs::read_dir(caches) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(BuildError::io(context()))?,
+        entries => entries.map_err(BuildError::io(context))?,
     };
+
     let mut records = Vec::new();
     for entry in entries {
-        let path = entry.map_err(BuildError::io(context()))?.path();
+        let path = entry.map_err(BuildError::io(context))?.path();
         let Ok(description) = fs::read_to_string(path.join(ID_FILE)) else { continue };
-        let mtime_secs = |path: &Path| {
-            let modified = fs::metadata(path).and_then(|meta| meta.modified()).ok();
-            modified
-                .and_then(|time| time.duration_since(UNIX_EPOCH).ok())
-                .map_or(0, |t| t.as_secs())
-        };
         records.push(CacheRecord {
             id: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             is_cache_mount: true,
@@ -162,6 +171,12 @@ fn list_cache_mounts(caches: &Path) -> Result<Vec<CacheRecord>> {
         });
     }
     Ok(records)
+}
+
+/// Returns the modification time in seconds since the Unix epoch, or 0 if it is unavailable.
+fn mtime_secs(path: &Path) -> u64 {
+    let Ok(modified) = fs::metadata(path).and_then(|meta| meta.modified()) else { return 0 };
+    modified.duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_dockerfile::{Argument, Budget, Dockerfile, ParseError};
+use swarm_dockerfile::{Argument, Budget, Dockerfile, Instruction, ParseError};
 use swarm_image::Platform;
 
 /// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so they are excluded
@@ -24,6 +24,13 @@ const PROXY_VARS: [&str; 10] = [
 const EPOCH_ARG: &str = "SOURCE_DATE_EPOCH";
 /// Prefix of the build arguments that configure the builder. Clients add some of them on their own.
 const BUILDKIT_ARG_PREFIX: &str = "BUILDKIT_";
+
+/// A value of `SOURCE_DATE_EPOCH` that is not a number.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid {EPOCH_ARG} '{value}': expected a Unix timestamp in seconds")]
+pub struct InvalidEpoch {
+    value: String,
+}
 
 /// Variables in the global scope, before the first stage.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +60,7 @@ impl GlobalArgs {
                 declared.insert(format!("{kind}{name}"), value);
             }
         }
+
         let mut global = Self { build_args: build_args.clone(), declared };
         let budget = Budget::default();
         for argument in &file.arguments {
@@ -60,7 +68,7 @@ impl GlobalArgs {
                 Some(value) => Some(value.clone()),
                 None => argument
                     .expand_default(file.escape, &|name| global.get(name), &budget)
-                    .map_err(|message| ParseError { line: 1, message })?,
+                    .map_err(|error| ParseError { line: 1, kind: error.into() })?,
             };
             if let Some(value) = value {
                 global.declared.insert(argument.name.clone(), value);
@@ -75,13 +83,9 @@ impl GlobalArgs {
     }
 
     /// Returns the value of a stage's `ARG`. `default` must already be expanded.
-    pub fn stage_arg_value(
-        &self,
-        stage_arg_value: &Argument,
-        default: Option<String>,
-    ) -> Option<String> {
-        let provided = self.build_args.get(&stage_arg_value.name).cloned();
-        provided.or(default).or_else(|| self.get(&stage_arg_value.name))
+    pub fn stage_arg_value(&self, argument: &Argument, default: Option<String>) -> Option<String> {
+        let provided = self.build_args.get(&argument.name).cloned();
+        provided.or(default).or_else(|| self.get(&argument.name))
     }
 
     /// Returns the proxy variables, which need no `ARG`.
@@ -91,30 +95,32 @@ impl GlobalArgs {
 
     /// Returns the build arguments that no `ARG` declares, including those in `unset`, which have no value.
     pub fn unused_build_args(&self, file: &Dockerfile, unset: &[String]) -> Vec<String> {
-        let is_global = |text: &str| file.arguments.iter().any(|argument| argument.name == text);
-        let in_stage = |text: &str| {
-            file.stages.iter().flat_map(|stage| &stage.steps).any(|step| match &step.instruction {
-                swarm_dockerfile::Instruction::Arg(args) => args.iter().any(|a| a.name == text),
-                _ => false,
-            })
-        };
-        let is_predefined = |text: &str| {
-            PROXY_VARS.contains(&text) || text == EPOCH_ARG || text.starts_with(BUILDKIT_ARG_PREFIX)
-        };
-        let names = self.build_args.keys().chain(unset).map(String::as_str);
-        let unused =
-            names.filter(|name| !is_predefined(name) && !is_global(name) && !in_stage(name));
-        unused.map(str::to_owned).collect()
+        let names = self.build_args.keys().chain(unset);
+        names.filter(|name| !is_predefined(name) && !is_declared(file, name)).cloned().collect()
     }
 
     /// Parses the [`EPOCH_ARG`] build argument, if it is set.
-    pub fn source_date_epoch(&self) -> Result<Option<u64>, String> {
-        let text = self.build_args.get(EPOCH_ARG).filter(|text| !text.is_empty());
-        let invalid = |text: &String| {
-            format!("invalid {EPOCH_ARG} '{text}': expected a Unix timestamp in seconds")
+    pub fn source_date_epoch(&self) -> Result<Option<u64>, InvalidEpoch> {
+        let Some(text) = self.build_args.get(EPOCH_ARG).filter(|text| !text.is_empty()) else {
+            return Ok(None);
         };
-        text.map(|text| text.parse().map_err(|_| invalid(text))).transpose()
+        text.parse().map(Some).map_err(|_| InvalidEpoch { value: text.clone() })
     }
+}
+
+/// Returns whether a build argument has an effect without an `ARG`.
+fn is_predefined(name: &str) -> bool {
+    PROXY_VARS.contains(&name) || name == EPOCH_ARG || name.starts_with(BUILDKIT_ARG_PREFIX)
+}
+
+/// Returns whether an `ARG` declares `name`, globally or in any stage.
+fn is_declared(file: &Dockerfile, name: &str) -> bool {
+    let steps = file.stages.iter().flat_map(|stage| &stage.steps);
+    let in_stages = steps.flat_map(|step| match &step.instruction {
+        Instruction::Arg(arguments) => arguments.as_slice(),
+        _ => &[],
+    });
+    file.arguments.iter().chain(in_stages).any(|argument| argument.name == name)
 }
 
 #[cfg(test)]

@@ -88,10 +88,12 @@ pub async fn serve(
     let Some((action, object_kind)) = classify(request.uri().path()) else {
         return routes.oneshot(request).await;
     };
+
     let names = ImageNames::default();
     request.extensions_mut().insert(names.clone());
     let mut pending =
         PendingCall { auditor, action, object_kind, names, code: None, has_effect: true };
+
     let response = routes.oneshot(request).await?;
     pending.code = Some(Status::from_header_map(response.headers()).map_or(Code::Ok, |s| s.code()));
     pending.has_effect = response.extensions().get::<NoEffect>().is_none();

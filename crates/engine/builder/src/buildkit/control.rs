@@ -43,24 +43,29 @@ pub struct ControlService(pub Arc<Service>);
 fn reject_unsupported(request: &SolveRequest) -> Result<(), BuildkitError> {
     let has_graph =
         request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
-    let is_unsupported = |name: &&String| name.parse::<Entitlement>().is_err();
-    let caches = request.cache.iter().flat_map(|cache| &cache.exports);
-    // Clients set `ignore-error` for a cache that is optional.
-    let caches = caches.filter(|cache| cache.attrs.get("ignore-error").is_none_or(|v| v != "true"));
-    let feature = if has_graph {
-        "solving an LLB graph".to_owned()
-    } else if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
-        "source policy".to_owned()
-    } else if request.proxy_network {
-        "proxy networking".to_owned()
-    } else if let Some(name) = request.entitlements.iter().find(is_unsupported) {
-        format!("entitlement {name}")
-    } else if let Some(cache) = { caches }.find(|cache| cache.r#type != INLINE_CACHE_TYPE) {
-        format!("cache type {}", cache.r#type)
-    } else {
-        return export::check(&request.exporters);
-    };
-    Err(BuildkitError::Unsupported(feature))
+    if has_graph {
+        return Err(BuildkitError::Unsupported("solving an LLB graph".to_owned()));
+    }
+    if request.source_policy.is_some() || !request.source_policy_session.is_empty() {
+        return Err(BuildkitError::Unsupported("source policy".to_owned()));
+    }
+    if request.proxy_network {
+        return Err(BuildkitError::Unsupported("proxy networking".to_owned()));
+    }
+
+    for name in &request.entitlements {
+        if name.parse::<Entitlement>().is_err() {
+            return Err(BuildkitError::Unsupported(format!("entitlement {name}")));
+        }
+    }
+    for cache in request.cache.iter().flat_map(|cache| &cache.exports) {
+        let is_optional = cache.attrs.get("ignore-error").is_some_and(|value| value == "true");
+        if !is_optional && cache.r#type != INLINE_CACHE_TYPE {
+            return Err(BuildkitError::Unsupported(format!("cache type {}", cache.r#type)));
+        }
+    }
+
+    export::check(&request.exporters)
 }
 
 /// Moves the single exporter that clients before BuildKit 0.13 send to the list of exporters.
@@ -115,6 +120,7 @@ impl Control for ControlService {
             &request,
             request.get_ref().exporters.iter().flat_map(export::image_names),
         );
+
         let request = request.into_inner();
         // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is registered, so that
         // the client's status request still finds the job.
@@ -122,11 +128,13 @@ impl Control for ControlService {
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
         let _guard = self.0.start_job(&job)?;
         reject_unsupported(&request)?;
+
         let exporters = request.exporters.clone();
         let exporter_response = match self.results(&job, request).await?.as_slice() {
             [] => Default::default(),
             results => export::export(&self.0, &job, results, &exporters).await?,
         };
+
         // Terminate the job first, so that no step can start after `has_started` is read.
         job.finish();
         let mut response = Response::new(SolveResponse { exporter_response });
@@ -155,10 +163,12 @@ impl Control for ControlService {
     ) -> Result<Response<Self::SessionStream>, Status> {
         let info = SessionInfo::from_headers(&request.metadata().clone().into_headers());
         let info = info.ok_or_else(|| Status::invalid_argument("missing session ID"))?;
+
         let (local, remote) = tokio::io::duplex(SESSION_BUFFER_SIZE);
         let (reader, mut writer) = split(remote);
         let mut inbound = request.into_inner();
         let service = self.0.clone();
+
         tokio::spawn(async move {
             let forward = async {
                 while let Ok(Some(chunk)) = inbound.message().await {
@@ -173,6 +183,7 @@ impl Control for ControlService {
                 () = run_session(&service, info, local) => {}
             }
         });
+
         let chunks = ReaderStream::with_capacity(reader, SESSION_BUFFER_SIZE).map(|chunk| {
             chunk.map(|data| BytesMessage { data: data.into() }).map_err(Status::from)
         });

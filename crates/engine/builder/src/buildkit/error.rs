@@ -107,19 +107,22 @@ impl BuildkitError {
             Self::Client(status) => status.code(),
             Self::Interrupted => Code::Aborted,
         };
+
         let lines = match self {
             Self::Build(error) => error.lines(),
             _ => None,
         };
-        let detail = lines.map(|(first, last)| {
-            let info = json!({ "filename": file.name, "data": STANDARD.encode(&file.text) });
-            let range = json!({ "start": { "line": first }, "end": { "line": last } });
-            let value = json!({ "info": info, "ranges": [range] }).to_string().into_bytes();
-            Any { type_url: SOURCE_TYPE_URL.to_owned(), value }
-        });
-        let details = detail.into_iter().collect();
+        let details = lines.map(|lines| source_detail(file, lines)).into_iter().collect();
         from_rpc_status(&rpc::Status { code: code.into(), message: self.to_string(), details })
     }
+}
+
+/// Returns the error detail with which clients show the lines `first` to `last` of `file`.
+fn source_detail(file: &SourceFile, (first, last): (usize, usize)) -> Any {
+    let info = json!({ "filename": file.name, "data": STANDARD.encode(&file.text) });
+    let range = json!({ "start": { "line": first }, "end": { "line": last } });
+    let value = json!({ "info": info, "ranges": [range] }).to_string().into_bytes();
+    Any { type_url: SOURCE_TYPE_URL.to_owned(), value }
 }
 
 impl From<BuildkitError> for Status {

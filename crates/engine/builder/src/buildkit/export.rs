@@ -50,20 +50,24 @@ fn exporter_kind(exporter: &Exporter) -> Result<ExporterKind> {
         "tar" => return Ok(ExporterKind::FilesystemArchive),
         other => return Err(BuildkitError::Unsupported(format!("output type {other}"))),
     };
-    let feature = if bool_option(exporter, PUSH_BY_DIGEST, false) {
-        format!("image exporter option {PUSH_BY_DIGEST}")
-    } else if kind == ExporterKind::ImageArchive && !bool_option(exporter, "tar", true) {
-        format!("{} output to a directory", exporter.r#type)
-    } else {
-        return Ok(kind);
-    };
-    Err(BuildkitError::Unsupported(feature))
+
+    if bool_option(exporter, PUSH_BY_DIGEST, false) {
+        return Err(BuildkitError::Unsupported(format!("image exporter option {PUSH_BY_DIGEST}")));
+    }
+    if kind == ExporterKind::ImageArchive && !bool_option(exporter, "tar", true) {
+        return Err(BuildkitError::Unsupported(format!(
+            "{} output to a directory",
+            exporter.r#type
+        )));
+    }
+    Ok(kind)
 }
 
 async fn warn_about_ignored_options(job: &Job, exporter: &Exporter, vertex: &str) {
-    let is_ignored = |name: &&String| IGNORED_OPTIONS.iter().any(|prefix| name.starts_with(prefix));
-    for name in exporter.attrs.keys().filter(is_ignored) {
-        job.progress.warn(vertex, format!("image exporter option {name} is ignored")).await;
+    for name in exporter.attrs.keys() {
+        if IGNORED_OPTIONS.iter().any(|prefix| name.starts_with(prefix)) {
+            job.progress.warn(vertex, format!("image exporter option {name} is ignored")).await;
+        }
     }
 }
 
@@ -97,25 +101,25 @@ pub fn export<'a>(
                 response.extend(export_image(service, job, results, exporter).await?);
                 continue;
             }
+
             let session = service.find_session(&job.session_id).await?;
             let task = job.progress.start_vertex(CLIENT_VERTEX).await;
             warn_about_ignored_options(job, exporter, CLIENT_VERTEX).await;
-            let result = match kind {
-                ExporterKind::FilesystemArchive => send_archive(&session, results, index).await,
+            match kind {
+                ExporterKind::FilesystemArchive => {
+                    let result = send_archive(&session, results, index).await;
+                    task.finish(result).await?;
+                }
                 ExporterKind::ImageArchive => {
-                    match send_images(&session, results, &image_names(exporter), index).await {
-                        Ok(digest) => {
-                            response.insert(DIGEST_KEY.to_owned(), digest);
-                            Ok(())
-                        }
-                        Err(error) => Err(error),
-                    }
+                    let result =
+                        send_images(&session, results, &image_names(exporter), index).await;
+                    response.insert(DIGEST_KEY.to_owned(), task.finish(result).await?);
                 }
                 ExporterKind::LocalDir | ExporterKind::Image => {
-                    send_files(&session, results, index).await
+                    let result = send_files(&session, results, index).await;
+                    task.finish(result).await?;
                 }
-            };
-            task.finish(result).await?;
+            }
         }
         Ok(response)
     })
@@ -135,28 +139,30 @@ async fn export_image(
 ) -> Result<HashMap<String, String>> {
     let task = job.progress.start_vertex(IMAGE_VERTEX).await;
     warn_about_ignored_options(job, exporter, IMAGE_VERTEX).await;
-    let store = async {
-        let built = BuildResult::store_all(results, &image_names(exporter)).await?;
+    let result = BuildResult::store_all(results, &image_names(exporter)).await;
+    if let Ok(built) = &result {
         task.report_status(format!("writing image {}", built.id), 0).await;
         for name in &built.names {
             task.report_status(format!("naming to {name}"), 0).await;
         }
-        Ok::<_, BuildkitError>(built)
-    };
-    let built = store.await;
-    let built = task.finish(built).await?;
+    }
+    let built = task.finish(result.map_err(BuildkitError::from)).await?;
+
     let names: Vec<ImageRef> =
         built.names.iter().filter_map(|name| ImageRef::parse(name).ok()).collect();
     (service.on_image)(&built);
+
     let mut response = HashMap::from([(DIGEST_KEY.to_owned(), built.id.clone())]);
     if results.len() == 1 {
         response.insert(CONFIG_DIGEST_KEY.to_owned(), built.id);
     }
+
     if bool_option(exporter, "push", false) {
         for name in &names {
             response.insert(DIGEST_KEY.to_owned(), push(service, job, name).await?);
         }
     }
+
     if !names.is_empty() {
         let names: Vec<String> = names.into_iter().map(qualified_name).collect();
         response.insert(NAME_KEY.to_owned(), names.join(","));
@@ -169,6 +175,7 @@ async fn push(service: &Service, job: &Job, name: &ImageRef) -> Result<String> {
     let auth = service.credentials(job).await?.registry_auth(&name.registry).await;
     let name = name.tagged_name();
     let task = job.progress.start_vertex(&format!("pushing {name}")).await;
+
     let (sender, mut steps) = mpsc::channel(PROGRESS_QUEUE_SIZE);
     let on_progress = move |step: PushProgress| {
         if step.step != PushStep::Sending {
@@ -178,6 +185,7 @@ async fn push(service: &Service, job: &Job, name: &ImageRef) -> Result<String> {
     };
     let pushing = service.builder.images().push(&name, auth, on_progress);
     tokio::pin!(pushing);
+
     let result = loop {
         tokio::select! {
             result = &mut pushing => break result,

@@ -45,8 +45,8 @@ impl GatewayService {
             .get(BUILD_ID_KEY)
             .and_then(|id| id.to_str().ok())
             .unwrap_or_default();
-        let missing = || BuildkitError::NotFound(format!("build {id}")).into();
-        self.0.jobs.find(id).await.ok_or_else(missing)
+        let job = self.0.jobs.find(id).await;
+        job.ok_or_else(|| BuildkitError::NotFound(format!("build {id}")).into())
     }
 
     fn build<'a>(
@@ -56,12 +56,13 @@ impl GatewayService {
     ) -> BoxFuture<'a, Result<SolveResponse, Status>> {
         // Boxed, because the caller uses `#[async_trait]` (ADR 104).
         Box::pin(async move {
-            let has_graph =
-                request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty());
-            if has_graph || !request.source_policies.is_empty() {
-                let feature = if has_graph { "solving an LLB graph" } else { "source policy" };
-                return Err(BuildkitError::Unsupported(feature.to_owned()).into());
+            if request.definition.as_ref().is_some_and(|definition| !definition.def.is_empty()) {
+                return Err(BuildkitError::Unsupported("solving an LLB graph".to_owned()).into());
             }
+            if !request.source_policies.is_empty() {
+                return Err(BuildkitError::Unsupported("source policy".to_owned()).into());
+            }
+
             let options = Options::parse(&request.frontend, request.frontend_opt)?;
             let mut solve = Solve::new(&self.0, job, options, request.frontend_inputs);
             let results = solve.run().await.map_err(|error| error.to_status(&solve.dockerfile))?;
@@ -83,10 +84,12 @@ fn store_results(job: &Job, results: Vec<BuildResult>) -> Result<Outcome, Status
         let def = Some(result_ref::encode(&job.id, &id));
         refs.push((platform, Ref { id, def }));
     }
+
     if refs.len() == 1 {
         let result = refs.pop().map(|(_, reference)| ResultRef::Ref(reference));
         return Ok(Outcome { result, ..Outcome::default() });
     }
+
     let platforms: Vec<_> = refs
         .iter()
         .map(|(platform, _)| json!({ "ID": platform.to_string(), "Platform": platform }))
@@ -116,6 +119,10 @@ fn result_ids(outcome: Option<Outcome>) -> Vec<String> {
         }
     };
     ids.into_iter().filter(|id| !id.is_empty()).collect()
+}
+
+fn find_result(job: &Job, id: &str) -> Result<BuildResult, BuildkitError> {
+    job.result(id).ok_or_else(|| BuildkitError::NotFound(format!("result {id}")))
 }
 
 fn unsupported<T>(feature: &str) -> Result<Response<T>, Status> {
@@ -148,16 +155,14 @@ impl LlbBridge for GatewayService {
     ) -> Result<Response<ReturnResponse>, Status> {
         let job = self.find_job(&request).await?;
         let ReturnRequest { result, error } = request.into_inner();
-        let find_result = |id: String| {
-            job.result(&id).ok_or_else(|| BuildkitError::NotFound(format!("result {id}")))
-        };
-        let returned = match error {
-            Some(error) => Err(error),
-            None => {
-                Ok(result_ids(result).into_iter().map(find_result).collect::<Result<_, _>>()?)
-            }
-        };
-        job.set_returned(returned);
+
+        if let Some(error) = error {
+            job.set_returned(Err(error));
+        } else {
+            let ids = result_ids(result);
+            let results = ids.iter().map(|id| find_result(&job, id)).collect::<Result<_, _>>()?;
+            job.set_returned(Ok(results));
+        }
         Ok(Response::new(ReturnResponse {}))
     }
 
@@ -167,9 +172,7 @@ impl LlbBridge for GatewayService {
         request: Request<EvaluateRequest>,
     ) -> Result<Response<EvaluateResponse>, Status> {
         let job = self.find_job(&request).await?;
-        let id = request.into_inner().r#ref;
-        let missing = || BuildkitError::NotFound(format!("result {id}"));
-        job.result(&id).ok_or_else(missing)?;
+        find_result(&job, &request.into_inner().r#ref)?;
         Ok(Response::new(EvaluateResponse {}))
     }
 

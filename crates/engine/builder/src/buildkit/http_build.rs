@@ -57,10 +57,12 @@ pub async fn run(
     if build.id.is_empty() {
         build.id = hex::encode(rand::random::<[u8; 16]>());
     }
+
     let mut job = Job::new(&build.id, &build.session_id, build.request.entitlements.clone());
     job.credentials = Arc::new(std::mem::take(&mut build.credentials));
     let job = Arc::new(job);
     let guard = service.start_job(&job)?;
+
     let updates = job.progress.subscribe();
     let forward = async move {
         let Some(mut updates) = updates else { return };
@@ -69,6 +71,7 @@ pub async fn run(
             let _ = trace.send(update.encode_to_vec()).await;
         }
     };
+
     let run = async {
         let result = job.cancel.run_until_cancelled(build_and_export(service, &job, build)).await;
         // This closes the progress stream.
@@ -85,6 +88,7 @@ async fn build_and_export(
 ) -> Result<Option<String>> {
     let exporters = Vec::from_iter(exporter(build.output, &build.tags));
     export::check(&exporters)?;
+
     let mut options = Options::new(build.request);
     options.dockerfile_path = build.dockerfile_path;
     options.remote_context = match build.context {
@@ -93,6 +97,7 @@ async fn build_and_export(
         HttpContext::Session => None,
         HttpContext::Url(url) => Some(RemoteContext::Url(url)),
     };
+
     let mut results = Solve::new(service, job, options, HashMap::new()).run().await?;
     if build.squash {
         for result in &mut results {

@@ -86,7 +86,8 @@ pub enum ContextSource {
 impl Options {
     /// Returns the options for building `request` from the client's default directories.
     pub fn new(mut request: Request) -> Self {
-        (request.interleave_events, request.use_local_cache) = (true, true);
+        request.interleave_events = true;
+        request.use_local_cache = true;
         let platforms = request.platform.take().into_iter().collect();
         Self { request, platforms, dockerfile_path: "Dockerfile".to_owned(), ..Self::default() }
     }
@@ -97,11 +98,13 @@ impl Options {
         if frontend != DOCKERFILE_FRONTEND && !has_source {
             return unsupported(&format!("frontend {frontend:?}"));
         }
+
         let mut options = Self::new(Request::default());
         // Sort the options so that errors are deterministic.
         for (name, value) in attrs.into_iter().collect::<BTreeMap<_, _>>() {
             options.set_option(&name, value)?;
         }
+
         let request = &mut options.request;
         let hostname = request.build_args.get(HOSTNAME_ARG).filter(|name| !name.is_empty());
         request.hostname = hostname.cloned().or(request.hostname.take());
@@ -109,27 +112,12 @@ impl Options {
     }
 
     fn set_option(&mut self, name: &str, value: String) -> Result<()> {
-        let request = &mut self.request;
         if let Some((kind, name)) = name.split_once(':') {
-            match kind {
-                "build-arg" => drop(request.build_args.insert(name.to_owned(), value)),
-                "label" => drop(request.labels.insert(name.to_owned(), value)),
-                "context" => {
-                    let source = parse_source(name, &value)?;
-                    self.named_contexts.push((parse_context_name(name)?, source));
-                }
-                "local-sessionid" => drop(self.session_ids.insert(name.to_owned(), value)),
-                "sharedkey" => {
-                    let name = name.trim_start_matches("localdir:").to_owned();
-                    self.shared_keys.insert(name, value);
-                }
-                "attest" if !value.split(',').any(|field| field == "disabled=true") => {
-                    return unsupported(&format!("build option {kind}:{name}"));
-                }
-                _ => {}
-            }
-            return Ok(());
+            return self.set_named_option(kind, name, value);
         }
+
+        let request = &mut self.request;
+
         match name {
             "filename" => self.dockerfile_path = value,
             "dockerfilekey" => self.dockerfile_dir = Some(value),
@@ -138,10 +126,10 @@ impl Options {
             "hostname" if !value.is_empty() => request.hostname = Some(value),
             "cgroup-parent" => request.cgroup_parent = value,
             "context" => {
-                let piped = value
-                    .strip_prefix(SESSION_URL_PREFIX)
-                    .map(|id| RemoteContext::Piped(id.to_owned()));
-                self.remote_context = Some(piped.unwrap_or(RemoteContext::Url(value)));
+                self.remote_context = Some(match value.strip_prefix(SESSION_URL_PREFIX) {
+                    Some(id) => RemoteContext::Piped(id.to_owned()),
+                    None => RemoteContext::Url(value),
+                });
             }
             "target" => request.target = Some(value),
             "no-cache" if value.is_empty() => request.no_cache = true,
@@ -161,6 +149,34 @@ impl Options {
             "requestid" => return unsupported(&format!("frontend request {value}")),
             "source" if !is_builtin_frontend(&value) => {
                 return unsupported(&format!("syntax {value}"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Sets an option whose key has the form `KIND:NAME`.
+    fn set_named_option(&mut self, kind: &str, name: &str, value: String) -> Result<()> {
+        match kind {
+            "build-arg" => {
+                self.request.build_args.insert(name.to_owned(), value);
+            }
+            "label" => {
+                self.request.labels.insert(name.to_owned(), value);
+            }
+            "context" => {
+                let source = parse_source(name, &value)?;
+                self.named_contexts.push((parse_context_name(name)?, source));
+            }
+            "local-sessionid" => {
+                self.session_ids.insert(name.to_owned(), value);
+            }
+            "sharedkey" => {
+                let name = name.trim_start_matches("localdir:").to_owned();
+                self.shared_keys.insert(name, value);
+            }
+            "attest" if !value.split(',').any(|field| field == "disabled=true") => {
+                return unsupported(&format!("build option {kind}:{name}"));
             }
             _ => {}
         }
@@ -215,46 +231,56 @@ fn parse_network(value: String) -> Result<NetworkMode> {
         "" | "default" | "sandbox" => Ok(NetworkMode::Private),
         "host" => Ok(NetworkMode::Host),
         "none" => Ok(NetworkMode::None),
-        _ => {
-            let (name, expected) = ("network", "default, host or none");
-            Err(BuildkitError::Invalid { name, value, expected })
-        }
+        _ => Err(BuildkitError::Invalid {
+            name: "network",
+            value,
+            expected: "default, host or none",
+        }),
     }
 }
 
 /// Parses `NAME=ADDRESS,…`.
 fn parse_hosts(text: &str) -> Result<Vec<(String, String)>> {
-    let host = |line: String| match line.split_once('=') {
-        Some((name, HOST_GATEWAY_IP)) => Ok((name.to_owned(), HOST_GATEWAY.to_owned())),
-        Some((name, address)) => Ok((name.to_owned(), address.to_owned())),
-        None => {
-            Err(BuildkitError::Invalid { name: "add-host", value: line, expected: "NAME=ADDRESS" })
-        }
-    };
-    split_list(text).into_iter().map(host).collect()
+    let mut hosts = Vec::new();
+    for entry in split_list(text) {
+        let Some((name, address)) = entry.split_once('=') else {
+            return Err(BuildkitError::Invalid {
+                name: "add-host",
+                value: entry,
+                expected: "NAME=ADDRESS",
+            });
+        };
+        // The client has replaced `host-gateway` with the placeholder from the worker's labels.
+        let address = if address == HOST_GATEWAY_IP { HOST_GATEWAY } else { address };
+        hosts.push((name.to_owned(), address.to_owned()));
+    }
+    Ok(hosts)
 }
 
 /// Parses `NAME=SOFT[:HARD],…`.
 fn parse_ulimits(text: &str) -> Result<Vec<Ulimit>> {
-    let limit = |text: String| {
-        let (name, limits) = text.split_once('=').unwrap_or((&text, ""));
+    let mut ulimits = Vec::new();
+    for entry in split_list(text) {
+        let (name, limits) = entry.split_once('=').unwrap_or((&entry, ""));
         let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-        // -1 means unlimited.
-        let number = |text: &str| match text {
-            "-1" => Ok(u64::MAX),
-            text => parse_number("ulimit", text),
-        };
-        let (soft, hard) = (number(soft)?, number(hard)?);
-        Ok::<_, BuildkitError>(Ulimit { name: name.to_owned(), soft, hard })
-    };
-    split_list(text).into_iter().map(limit).collect()
+        ulimits.push(Ulimit {
+            name: name.to_owned(),
+            soft: parse_limit(soft)?,
+            hard: parse_limit(hard)?,
+        });
+    }
+    Ok(ulimits)
+}
+
+/// Parses the value of a ulimit, in which -1 means unlimited.
+fn parse_limit(text: &str) -> Result<u64> {
+    if text == "-1" { Ok(u64::MAX) } else { parse_number("ulimit", text) }
 }
 
 /// Returns the image references in `cache-imports`. Other entries are ignored, because caches only affect build speed.
 fn cache_images(text: &str) -> Vec<String> {
     let imports: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
-    let image = |import: &Value| import["Attrs"]["ref"].as_str().map(str::to_owned);
-    imports.iter().filter_map(image).collect()
+    imports.iter().filter_map(|import| import["Attrs"]["ref"].as_str()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

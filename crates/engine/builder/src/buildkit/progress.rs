@@ -32,8 +32,11 @@ pub struct Progress {
 impl Progress {
     pub fn new(build_id: &str) -> Self {
         let (sender, receiver) = mpsc::channel(STATUS_QUEUE_SIZE);
-        let (sender, receiver) = (Mutex::new(Some(sender)), Mutex::new(Some(receiver)));
-        Self { build_id: build_id.to_owned(), sender, receiver }
+        Self {
+            build_id: build_id.to_owned(),
+            sender: Mutex::new(Some(sender)),
+            receiver: Mutex::new(Some(receiver)),
+        }
     }
 
     /// Returns the complete stream of updates, or `None` if there is already a subscriber.
@@ -116,6 +119,7 @@ impl RunningVertex<'_> {
             msg.extend(CLIPPED_NOTICE);
         }
         self.remaining_output = self.remaining_output.saturating_sub(msg.len());
+
         let stream = if stream == LogStream::Stderr { 2 } else { 1 };
         let log = VertexLog { vertex: self.vertex.digest.clone(), timestamp: now(), stream, msg };
         self.progress.send(StatusResponse { logs: vec![log], ..StatusResponse::default() }).await;

@@ -62,9 +62,10 @@ pub struct JobGuard {
 impl Drop for JobGuard {
     fn drop(&mut self) {
         self.job.finish();
-        let (entry, runtime) = (self.entry.take(), Handle::try_current());
+
+        let entry = self.entry.take();
         // Keep the job registered for a while, so that a late status request still succeeds.
-        if let Ok(runtime) = runtime {
+        if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(async move {
                 sleep(LOOKUP_TIMEOUT).await;
                 drop(entry);

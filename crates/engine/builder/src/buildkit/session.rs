@@ -94,6 +94,7 @@ impl Session {
             Request::new(outbound.map(|data| ssh::BytesMessage { data: data.into() }));
         let id = MetadataValue::try_from(id).map_err(|_| Status::not_found("no such agent"))?;
         request.metadata_mut().insert(SSH_ID_KEY, id);
+
         let mut responses = self.agents().forward_agent(request).await?.into_inner();
         while let Some(response) = responses.message().await? {
             writer.write_all(&response.data).await?;
@@ -111,6 +112,7 @@ impl Credentials for Session {
             if !self.supports("/moby.buildkit.secrets.v1.Secrets/GetSecret") {
                 return Ok(None);
             }
+
             let request = secrets::GetSecretRequest { id: id.to_owned(), ..Default::default() };
             match self.secrets().get_secret(request).await {
                 Ok(response) => Ok(Some(Zeroizing::new(response.into_inner().data))),
@@ -129,9 +131,11 @@ impl Credentials for Session {
             // Ignore errors: the registry may allow anonymous access, or return a more useful error.
             let response = self.auth().credentials(request).await.ok()?.into_inner();
             let filesync::CredentialsResponse { username, secret } = response;
-            match username.is_empty() {
-                true => RegistryAuth::new("", "", &secret),
-                false => RegistryAuth::new(&username, &secret, ""),
+            // A secret without a user name is an identity token.
+            if username.is_empty() {
+                RegistryAuth::new("", "", &secret)
+            } else {
+                RegistryAuth::new(&username, &secret, "")
             }
         })
     }

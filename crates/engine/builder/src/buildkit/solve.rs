@@ -74,6 +74,7 @@ impl<'a> Solve<'a> {
         };
         let excludes = self.load_dockerfile(remote.as_ref()).await?;
         let file = Dockerfile::parse(&self.dockerfile.text)?;
+
         let context = match remote {
             Some(context) => context,
             None => {
@@ -86,6 +87,7 @@ impl<'a> Solve<'a> {
             Some(path) => context.subdir(path).await?,
             None => context,
         };
+
         let named_contexts = self.resolve_contexts().await?;
         let mut request = std::mem::take(&mut self.options.request);
         request.dockerfile.clone_from(&self.dockerfile.text);
@@ -95,14 +97,16 @@ impl<'a> Solve<'a> {
             request.contexts = contexts_for_platform(&named_contexts, request.platform.as_ref());
             return Ok(vec![self.build(request, &file, context, credentials, None).await?]);
         }
+
         let mut results = Vec::new();
         // Build sequentially, so that later platforms reuse cached steps.
         for platform in platforms {
             let contexts = contexts_for_platform(&named_contexts, Some(&platform));
             let request =
                 BuildRequest { platform: Some(platform.clone()), contexts, ..request.clone() };
-            let (context, credentials) = (context.clone(), credentials.clone());
-            results.push(self.build(request, &file, context, credentials, Some(&platform)).await?);
+            let build =
+                self.build(request, &file, context.clone(), credentials.clone(), Some(&platform));
+            results.push(build.await?);
         }
         Ok(results)
     }
@@ -142,34 +146,12 @@ impl<'a> Solve<'a> {
     /// Fetches the Dockerfile and returns the exclude patterns for the context.
     async fn load_dockerfile(&mut self, remote: Option<&Context>) -> Result<Vec<String>> {
         let name = self.options.dockerfile_path.clone();
-        let ignore_file_name = format!("{name}{DOCKERIGNORE}");
         let title = format!("[internal] load build definition from {name}");
         let task = self.job.progress.start_vertex(&title).await;
-        let reading = async {
-            let files = match (remote, &self.options.dockerfile_dir) {
-                (Some(Context { dockerfile: Some(text), .. }), None) => {
-                    return Ok((text.clone(), None));
-                }
-                (Some(context), None) => match &self.options.context_subdir {
-                    Some(path) => context.clone().subdir(path).await?,
-                    None => context.clone(),
-                },
-                (_, dir) => {
-                    let lower = name.to_lowercase();
-                    let include = vec![name.clone(), ignore_file_name.clone(), lower];
-                    let dir = dir.as_deref().unwrap_or(DOCKERFILE_DIR);
-                    self.fetch_files(dir, include).await?
-                }
-            };
-            let text = match files.read_text(&name).await? {
-                None => files.read_text(&name.to_lowercase()).await?,
-                text => text,
-            };
-            let text = text.ok_or_else(|| BuildError::NoDockerfile(name.clone()))?;
-            Ok::<_, BuildkitError>((text, files.read_text(&ignore_file_name).await?))
-        };
-        let (text, ignore_file) = task.finish(reading.await).await?;
+        let result = self.read_dockerfile(&name, remote).await;
+        let (text, ignore_file) = task.finish(result).await?;
         self.dockerfile = SourceFile { name, text };
+
         if remote.is_some() {
             return Ok(Vec::new());
         }
@@ -182,14 +164,40 @@ impl<'a> Solve<'a> {
         }
     }
 
+    /// Returns the Dockerfile `name`, and its specific ignore file if it has one.
+    async fn read_dockerfile(
+        &self,
+        name: &str,
+        remote: Option<&Context>,
+    ) -> Result<(String, Option<String>)> {
+        let ignore_file_name = format!("{name}{DOCKERIGNORE}");
+        let files = match (remote, &self.options.dockerfile_dir) {
+            (Some(Context { dockerfile: Some(text), .. }), None) => {
+                return Ok((text.clone(), None));
+            }
+            (Some(context), None) => match &self.options.context_subdir {
+                Some(path) => context.clone().subdir(path).await?,
+                None => context.clone(),
+            },
+            (_, dir) => {
+                let include = vec![name.to_owned(), ignore_file_name.clone(), name.to_lowercase()];
+                self.fetch_files(dir.as_deref().unwrap_or(DOCKERFILE_DIR), include).await?
+            }
+        };
+
+        let text = match files.read_text(name).await? {
+            None => files.read_text(&name.to_lowercase()).await?,
+            text => text,
+        };
+        let text = text.ok_or_else(|| BuildError::NoDockerfile(name.to_owned()))?;
+        Ok((text, files.read_text(&ignore_file_name).await?))
+    }
+
     /// Returns the patterns in a client directory's `.dockerignore`.
     async fn load_excludes(&self, dir: &str) -> Result<Vec<String>> {
         let files = self.fetch_files(dir, vec![DOCKERIGNORE.to_owned()]).await?;
-        Ok(files
-            .read_text(DOCKERIGNORE)
-            .await?
-            .map(|text| parse_ignore_patterns(&text))
-            .unwrap_or_default())
+        let text = files.read_text(DOCKERIGNORE).await?.unwrap_or_default();
+        Ok(parse_ignore_patterns(&text))
     }
 
     /// Fetches specific files from a client directory.
@@ -210,9 +218,12 @@ impl<'a> Solve<'a> {
         let session = self.session_for_dir(name).await?;
         let key = self.options.shared_keys.get(name).unwrap_or(&session.info.shared_key);
         let key = (!key.is_empty()).then(|| format!("{name} {key}"));
+        let previous = match &key {
+            Some(key) if !self.options.request.no_cache => self.service.context_cache.get(key),
+            _ => None,
+        };
+
         let options = FetchOptions { name, exclude, ..FetchOptions::default() };
-        let previous = key.as_ref().filter(|_| !self.options.request.no_cache);
-        let previous = previous.and_then(|key| self.service.context_cache.get(key));
         let fetched = fetch(&session, &options, self.service.builder.images(), previous).await?;
         task.report_status("transferring context:".to_owned(), fetched.received_bytes).await;
         if let Some(key) = key {
@@ -240,11 +251,12 @@ impl<'a> Solve<'a> {
         let path = AsciiMetadataValue::try_from(format!("/{id}"));
         let path = path.map_err(|_| BuildkitError::NotFound(format!("context {id}")))?;
         request.metadata_mut().insert(URL_PATH_KEY, path);
+
         let chunks = session.upload().pull(request).await?.into_inner();
-        let bytes = |chunk: Result<upload::BytesMessage, tonic::Status>| {
+        let chunks = chunks.map(|chunk| {
             chunk.map(|chunk| std::io::Cursor::new(chunk.data)).map_err(std::io::Error::other)
-        };
-        let archive = SyncIoBridge::new(StreamReader::new(chunks.map(bytes)));
+        });
+        let archive = SyncIoBridge::new(StreamReader::new(chunks));
         Ok(Context::unpack(self.service.builder.images(), archive).await?)
     }
 
@@ -261,8 +273,8 @@ impl<'a> Solve<'a> {
                     NamedContext::Build(self.input_result(&input).await?)
                 }
                 ContextSource::Dir(dir) => {
-                    let task = format!("[context {}] load from client", name.text);
-                    let task = self.job.progress.start_vertex(&task).await;
+                    let title = format!("[context {}] load from client", name.text);
+                    let task = self.job.progress.start_vertex(&title).await;
                     let loading = async {
                         let excludes = self.load_excludes(&dir).await?;
                         self.fetch_context(&task, &dir, excludes).await
@@ -295,23 +307,28 @@ fn contexts_for_platform(
 ) -> BTreeMap<String, NamedContext> {
     let platform = platform.cloned().unwrap_or_else(Platform::host);
     let generic = named_contexts.iter().filter(|(name, _)| name.platform.is_none());
-    let matches_platform = |name: &ContextName| {
+    let specific = named_contexts.iter().filter(|(name, _)| {
         name.platform.as_ref().is_some_and(|target| target.is_compatible_with(&platform))
-    };
-    let specific = named_contexts.iter().filter(|(name, _)| matches_platform(name));
+    });
     generic.chain(specific).map(|(name, context)| (name.text.clone(), context.clone())).collect()
 }
 
 /// Normalizes `.dockerignore` lines into patterns for the client, which applies them.
 fn parse_ignore_patterns(text: &str) -> Vec<String> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
-    let pattern = |line: &str| {
-        let (negation, path) = line.strip_prefix('!').map_or(("", line), |path| ("!", path.trim()));
+
+    let mut patterns = Vec::new();
+    for line in text.lines().filter(|line| !line.starts_with('#')).map(str::trim) {
+        let (negation, path) = match line.strip_prefix('!') {
+            Some(path) => ("!", path.trim()),
+            None => ("", line),
+        };
         let names: Vec<&str> = path.split('/').filter(|name| !["", "."].contains(name)).collect();
-        (!names.is_empty()).then(|| format!("{negation}{}", names.join("/")))
-    };
-    lines.filter_map(pattern).collect()
+        if !names.is_empty() {
+            patterns.push(format!("{negation}{}", names.join("/")));
+        }
+    }
+    patterns
 }
 
 #[cfg(test)]

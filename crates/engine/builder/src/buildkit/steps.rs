@@ -42,6 +42,7 @@ impl<'a> Steps<'a> {
             let name = self.names.get(&position).map_or("", String::as_str);
             return self.progress.warn(name, text).await;
         }
+
         let Some(task) = self.running.get_mut(&position) else { return };
         match kind {
             EventKind::Output(stream, bytes) => task.log(stream, bytes.into()).await,
@@ -50,16 +51,17 @@ impl<'a> Steps<'a> {
             }
             // The base step is never marked as cached, even if its `ONBUILD` triggers are.
             EventKind::Cached if position.step > 0 => task.set_cached(),
-            EventKind::Done => self.finish_step(position, Ok(())).await,
-            EventKind::Failed(text) => self.finish_step(position, Err(text)).await,
+            EventKind::Done => self.finish_step(position, None).await,
+            EventKind::Failed(message) => self.finish_step(position, Some(message)).await,
             _ => {}
         }
     }
 
-    async fn finish_step(&mut self, position: Position, result: Result<(), String>) {
+    /// Completes a step. `failure` is the message to show if it failed.
+    async fn finish_step(&mut self, position: Position, failure: Option<String>) {
         if let Some(task) = self.running.remove(&position) {
             // The error reaches the client through the solve response.
-            let _ = task.finish(result).await;
+            let _ = task.finish(failure.map_or(Ok(()), Err)).await;
         }
     }
 
@@ -84,17 +86,22 @@ fn step_names(
         None if is_single_stage => String::new(),
         None => format!("stage-{index} "),
     };
-    let steps = stage.steps.iter().enumerate();
-    let changing = steps.filter(|(_, step)| changes_files(&step.instruction));
-    let changing = changing.map(|(index, step)| (index + 1, step.text.as_str()));
-    let visible: Vec<(usize, &str)> =
-        [(0, stage.text.as_str())].into_iter().chain(changing).collect();
+
+    // Step 0 is `FROM`.
+    let mut visible = vec![(0, stage.text.as_str())];
+    for (step_index, step) in (1..).zip(&stage.steps) {
+        if changes_files(&step.instruction) {
+            visible.push((step_index, step.text.as_str()));
+        }
+    }
+
     let count = visible.len();
-    let named = visible.into_iter().enumerate().map(|(number, (step, text))| {
-        let name = format!("[{platform}{label}{}/{count}] {text}", number + 1);
-        (Position { stage: index, step }, name)
-    });
-    named.collect()
+    let mut names = Vec::new();
+    for (number, (step, text)) in (1..).zip(visible) {
+        let name = format!("[{platform}{label}{number}/{count}] {text}");
+        names.push((Position { stage: index, step }, name));
+    }
+    names
 }
 
 fn changes_files(instruction: &Instruction) -> bool {

@@ -42,6 +42,7 @@ pub fn prune<'a>(
             id_prefixes: id_prefixes(&request.filter)?,
             keep_bytes: u64::try_from(max_size).ok().filter(|size| *size > 0),
         };
+
         let before = service.builder.cache_records().await?;
         service.context_cache.clear();
         let (removed, _) = service.builder.prune_cache(&policy).await?;
@@ -51,26 +52,31 @@ pub fn prune<'a>(
 
 /// Returns the ID prefixes specified by `filters`.
 fn id_prefixes(filters: &[String]) -> Result<Vec<String>> {
-    let id = |filter: &String| {
-        let id = filter.strip_prefix("id").map(|rest| rest.trim_start_matches(['=', '~', '^']));
-        id.map(str::to_owned).ok_or_else(|| BuildkitError::Unsupported(format!("filter {filter}")))
-    };
-    filters.iter().filter(|filter| !filter.is_empty()).map(id).collect()
+    let mut prefixes = Vec::new();
+    for filter in filters.iter().filter(|filter| !filter.is_empty()) {
+        let Some(comparison) = filter.strip_prefix("id") else {
+            return Err(BuildkitError::Unsupported(format!("filter {filter}")));
+        };
+        prefixes.push(comparison.trim_start_matches(['=', '~', '^']).to_owned());
+    }
+    Ok(prefixes)
 }
 
 fn to_record(usage: CacheRecord) -> UsageRecord {
-    let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let time = |seconds| Some(Timestamp { seconds: number(seconds), nanos: 0 });
     UsageRecord {
         id: usage.id,
         mutable: usage.is_cache_mount,
-        size: number(usage.size),
-        created_at: time(usage.created),
-        last_used_at: time(usage.last_used),
-        usage_count: number(usage.usage_count),
+        size: saturating_i64(usage.size),
+        created_at: Some(Timestamp { seconds: saturating_i64(usage.created), nanos: 0 }),
+        last_used_at: Some(Timestamp { seconds: saturating_i64(usage.last_used), nanos: 0 }),
+        usage_count: saturating_i64(usage.usage_count),
         description: usage.description,
         record_type: if usage.is_cache_mount { "exec.cachemount" } else { "regular" }.to_owned(),
         shared: usage.is_shared,
         ..UsageRecord::default()
     }
+}
+
+fn saturating_i64(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
 }

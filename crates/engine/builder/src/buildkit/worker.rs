@@ -42,26 +42,33 @@ pub fn version() -> BuildkitVersion {
 
 /// Returns the record of the only worker, which is this node.
 pub async fn worker_record() -> WorkerRecord {
-    let to_proto = |Platform { os, architecture, variant }| {
-        let variant = variant.unwrap_or_default();
-        llb::Platform { os, architecture, variant, ..llb::Platform::default() }
-    };
     let labels = [(HOST_GATEWAY_LABEL, HOST_GATEWAY_IP), (SNAPSHOTTER_LABEL, SNAPSHOTTER)];
     WorkerRecord {
         id: "swarmd".to_owned(),
         labels: labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-        platforms: supported_platforms().await.into_iter().map(to_proto).collect(),
+        platforms: supported_platforms().await.into_iter().map(to_llb_platform).collect(),
         buildkit_version: Some(version()),
         ..WorkerRecord::default()
     }
 }
 
+fn to_llb_platform(Platform { os, architecture, variant }: Platform) -> llb::Platform {
+    llb::Platform {
+        os,
+        architecture,
+        variant: variant.unwrap_or_default(),
+        ..llb::Platform::default()
+    }
+}
+
 /// Returns the gateway API and LLB capabilities.
 pub fn capabilities() -> [Vec<ApiCap>; 2] {
-    let enabled = |names: &[&str]| {
-        let capability =
-            |name: &&str| ApiCap { id: (*name).to_owned(), enabled: true, ..ApiCap::default() };
-        names.iter().map(capability).collect()
-    };
     [enabled(&GATEWAY_CAPS), enabled(&LLB_CAPS)]
+}
+
+fn enabled(names: &[&str]) -> Vec<ApiCap> {
+    names
+        .iter()
+        .map(|name| ApiCap { id: (*name).to_owned(), enabled: true, ..ApiCap::default() })
+        .collect()
 }

@@ -28,6 +28,8 @@ impl LayerEntries {
                     stack.push((old.filter(Node::is_dir), Some(child)));
                 }
             }
+
+            // The remaining old entries were deleted.
             for name in old_children.into_keys() {
                 let whiteout = [WHITEOUT_PREFIX, name.as_bytes()].concat();
                 let entry =

@@ -1,5 +1,24 @@
 //! Parser for the `RUN --mount` option.
 
+/// An invalid `--mount` option.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MountError {
+    #[error("unsupported mount type \"{0}\"")]
+    Type(String),
+    #[error("unexpected or unsupported key '{0}' in mount")]
+    Key(String),
+    #[error("invalid value for {name}: {value}")]
+    Bool { name: String, value: String },
+    #[error("invalid {name} '{value}'")]
+    Number { name: String, value: String },
+    #[error("unsupported sharing value \"{0}\"")]
+    Sharing(String),
+    #[error("secret mount requires an id or a target")]
+    NoSecretId,
+    #[error("mount requires a target")]
+    NoTarget,
+}
+
 /// Type of a `RUN` mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountType {
@@ -43,7 +62,7 @@ pub struct MountSpec {
 
 impl MountSpec {
     /// Parses a specification such as `type=cache,target=/x`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, MountError> {
         let mut spec = Self {
             kind: parse_kind(text)?,
             target: String::new(),
@@ -59,6 +78,7 @@ impl MountSpec {
             size: None,
             env: None,
         };
+
         for field in text.split(',').map(str::trim).filter(|field| !field.is_empty()) {
             let (name, value) = field.split_once('=').unwrap_or((field, ""));
             spec.set_option(&name.to_ascii_lowercase(), value)?;
@@ -71,66 +91,72 @@ impl MountSpec {
         self.id.as_deref().unwrap_or("default")
     }
 
-    fn set_option(&mut self, name: &str, value: &str) -> Result<(), String> {
+    fn set_option(&mut self, name: &str, value: &str) -> Result<(), MountError> {
         use MountType::{Bind, Cache, Secret, Ssh, Tmpfs};
-        let parse_bool = || match value {
-            "" | "true" | "1" => Ok(true),
-            "false" | "0" => Ok(false),
-            _ => Err(format!("invalid value for {name}: {value}")),
-        };
-        let number = |radix| {
-            u32::from_str_radix(value, radix).map_err(|_| format!("invalid {name} '{value}'"))
-        };
+
         let text = value.to_owned();
         match (name, self.kind) {
             ("type", _) => {}
             ("target" | "dst" | "destination", _) => self.target = text,
             ("source" | "src", Bind) => self.source = text,
             ("from", Bind) => self.from = Some(text),
-            ("rw" | "readwrite", Bind) => self.is_writable = parse_bool()?,
-            ("ro" | "readonly", Bind) => self.is_writable = !parse_bool()?,
-            ("ro" | "readonly", Cache) => self.is_read_only = parse_bool()?,
-            ("rw" | "readwrite", Cache) => self.is_read_only = !parse_bool()?,
+            ("rw" | "readwrite", Bind) => self.is_writable = parse_bool(name, value)?,
+            ("ro" | "readonly", Bind) => self.is_writable = !parse_bool(name, value)?,
+            ("ro" | "readonly", Cache) => self.is_read_only = parse_bool(name, value)?,
+            ("rw" | "readwrite", Cache) => self.is_read_only = !parse_bool(name, value)?,
             ("id", Cache | Secret | Ssh) => self.id = Some(text),
             ("sharing", Cache) => {
                 self.sharing = match value {
                     "shared" => Sharing::Shared,
                     "private" => Sharing::Private,
                     "locked" => Sharing::Locked,
-                    _ => return Err(format!("unsupported sharing value \"{value}\"")),
+                    _ => return Err(MountError::Sharing(text)),
                 }
             }
-            ("required", Secret | Ssh) => self.is_required = parse_bool()?,
+            ("required", Secret | Ssh) => self.is_required = parse_bool(name, value)?,
             ("env", Secret) => self.env = Some(text),
-            ("mode", Cache | Secret | Ssh) => self.mode = Some(number(8)?),
-            ("uid", Cache | Secret | Ssh) => self.owner.0 = number(10)?,
-            ("gid", Cache | Secret | Ssh) => self.owner.1 = number(10)?,
+            ("mode", Cache | Secret | Ssh) => self.mode = Some(parse_number(name, value, 8)?),
+            ("uid", Cache | Secret | Ssh) => self.owner.0 = parse_number(name, value, 10)?,
+            ("gid", Cache | Secret | Ssh) => self.owner.1 = parse_number(name, value, 10)?,
             ("size", Tmpfs) => self.size = Some(parse_size(value)?),
-            _ => return Err(format!("unexpected or unsupported key '{name}' in mount")),
+            _ => return Err(MountError::Key(name.to_owned())),
         }
         Ok(())
     }
 
     /// Applies defaults and checks the required fields.
-    fn finalize(mut self) -> Result<Self, String> {
+    fn finalize(mut self) -> Result<Self, MountError> {
         if self.kind == MountType::Secret {
             if self.id.is_none() {
                 self.id = self.target.rsplit('/').next().map(str::to_owned);
             }
-            let id = self.id.clone().filter(|id| !id.is_empty());
-            let id = id.ok_or("secret mount requires an id or a target")?;
+            let id = self.id.as_ref().filter(|id| !id.is_empty()).ok_or(MountError::NoSecretId)?;
             if self.target.is_empty() {
                 self.target = format!("/run/secrets/{id}");
             }
         }
-        match self.target.is_empty() && self.kind != MountType::Ssh {
-            true => Err("mount requires a target".to_owned()),
-            false => Ok(self),
+
+        if self.target.is_empty() && self.kind != MountType::Ssh {
+            return Err(MountError::NoTarget);
         }
+        Ok(self)
     }
 }
 
-fn parse_kind(text: &str) -> Result<MountType, String> {
+fn parse_bool(name: &str, value: &str) -> Result<bool, MountError> {
+    match value {
+        "" | "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(MountError::Bool { name: name.to_owned(), value: value.to_owned() }),
+    }
+}
+
+fn parse_number(name: &str, value: &str, radix: u32) -> Result<u32, MountError> {
+    u32::from_str_radix(value, radix)
+        .map_err(|_| MountError::Number { name: name.to_owned(), value: value.to_owned() })
+}
+
+fn parse_kind(text: &str) -> Result<MountType, MountError> {
     let name = text.split(',').find_map(|field| field.trim().strip_prefix("type="));
     match name.unwrap_or("bind") {
         "bind" => Ok(MountType::Bind),
@@ -138,12 +164,12 @@ fn parse_kind(text: &str) -> Result<MountType, String> {
         "tmpfs" => Ok(MountType::Tmpfs),
         "secret" => Ok(MountType::Secret),
         "ssh" => Ok(MountType::Ssh),
-        other => Err(format!("unsupported mount type \"{other}\"")),
+        other => Err(MountError::Type(other.to_owned())),
     }
 }
 
 /// Parses a size such as `512m` into bytes.
-fn parse_size(text: &str) -> Result<u64, String> {
+fn parse_size(text: &str) -> Result<u64, MountError> {
     let lower = text.to_ascii_lowercase();
     let unit = lower.trim_end_matches('b').trim_end_matches('i');
     let (number, factor) = match unit.char_indices().last() {
@@ -152,8 +178,9 @@ fn parse_size(text: &str) -> Result<u64, String> {
         Some((index, 'g')) => (&unit[..index], 1 << 30),
         _ => (unit, 1_u64),
     };
-    let number: Option<u64> = number.parse().ok();
-    number.and_then(|n| n.checked_mul(factor)).ok_or_else(|| format!("invalid size '{text}'"))
+
+    let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor));
+    bytes.ok_or_else(|| MountError::Number { name: "size".to_owned(), value: text.to_owned() })
 }
 
 #[cfg(test)]
@@ -183,7 +210,7 @@ mod tests {
             ("type=cache,target=/x,sharing=all", "\"all\""),
         ] {
             let error = MountSpec::parse(text).unwrap_err();
-            assert!(error.contains(expected), "{text}: {error}");
+            assert!(error.to_string().contains(expected), "{text}: {error}");
         }
     }
 }

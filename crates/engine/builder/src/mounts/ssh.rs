@@ -31,29 +31,36 @@ impl Stage {
     ) -> Result<()> {
         let dir = self.session.images().create_temp_dir()?;
         let path = dir.path().join(SOCKET_NAME);
-        let context = || "create SSH agent socket";
+
+        let context = "create SSH agent socket";
         // Bind through a directory descriptor, because socket paths are limited in length.
-        let dir_fd = File::open(dir.path()).map_err(BuildError::io(context()))?;
+        let dir_fd = File::open(dir.path()).map_err(BuildError::io(context))?;
         let short_path = format!("/proc/self/fd/{}/{SOCKET_NAME}", dir_fd.as_raw_fd());
-        let listener = UnixListener::bind(short_path).map_err(BuildError::io(context()))?;
-        let (mode, (uid, gid)) = (spec.mode.unwrap_or(DEFAULT_MODE), spec.owner);
-        std::fs::set_permissions(&path, Permissions::from_mode(mode))
-            .and_then(|()| chown(&path, Some(uid), Some(gid)))
-            .map_err(BuildError::io(context()))?;
-        let (credentials, id) = (self.session.credentials.clone(), spec.agent_id().to_owned());
+        let listener = UnixListener::bind(short_path).map_err(BuildError::io(context))?;
+
+        let permissions = Permissions::from_mode(spec.mode.unwrap_or(DEFAULT_MODE));
+        let (uid, gid) = spec.owner;
+        std::fs::set_permissions(&path, permissions).map_err(BuildError::io(context))?;
+        chown(&path, Some(uid), Some(gid)).map_err(BuildError::io(context))?;
+
+        let credentials = self.session.credentials.clone();
+        let id = spec.agent_id().to_owned();
         mounts._agents.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 if connections.len() >= MAX_CONNECTIONS {
                     connections.join_next().await;
                 }
-                let (credentials, id) = (credentials.clone(), id.clone());
+                let credentials = credentials.clone();
+                let id = id.clone();
                 connections.spawn(async move { credentials.forward_ssh_agent(&id, stream).await });
             }
         });
+
         if !mounts.env.iter().any(|variable| variable.starts_with(AUTH_SOCK_VAR)) {
             mounts.env.push(format!("{AUTH_SOCK_VAR}={}", target.display()));
         }
+
         mounts.mounts.push(bind_mount(path, target, false));
         mounts._dirs.push(dir);
         Ok(())

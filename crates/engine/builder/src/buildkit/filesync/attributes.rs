@@ -45,19 +45,17 @@ pub fn permissions(mode: u32) -> u32 {
 /// Builds the `Stat` message for an image file. `target` is only set for symlinks.
 pub fn to_stat(node: &Node, path: &Path, target: Option<&Path>) -> Stat {
     let meta = &node.meta;
-    let text = |path: &Path| path.to_string_lossy().into_owned();
     let kind = meta.file_type();
-    let device = (rustix::fs::major(meta.rdev()), rustix::fs::minor(meta.rdev()));
     Stat {
-        path: text(path),
+        path: path.to_string_lossy().into_owned(),
         mode: to_go_mode(meta.mode()),
         uid: meta.uid(),
         gid: meta.gid(),
         size: if kind.is_file() { i64::try_from(meta.len()).unwrap_or(i64::MAX) } else { 0 },
         mod_time: meta.mtime().saturating_mul(1_000_000_000).saturating_add(meta.mtime_nsec()),
-        linkname: target.map(text).unwrap_or_default(),
-        devmajor: device.0.into(),
-        devminor: device.1.into(),
+        linkname: target.map(|target| target.to_string_lossy().into_owned()).unwrap_or_default(),
+        devmajor: rustix::fs::major(meta.rdev()).into(),
+        devminor: rustix::fs::minor(meta.rdev()).into(),
         ..Stat::default()
     }
 }

@@ -48,10 +48,12 @@ pub async fn fetch(
     let mut request = Request::new(ReceiverStream::new(requests));
     options.write_metadata(request.metadata_mut());
     let mut packets = session.files().diff_copy(request).await?.into_inner();
+
     let (sender, receiver) = mpsc::channel(PACKET_QUEUE_SIZE);
     let images = images.clone();
     let writer =
         tokio::task::spawn_blocking(move || write_packets(&images, previous, receiver, &replies));
+
     while let Some(packet) = packets.message().await? {
         if sender.send(packet).await.is_err() {
             // The writer has failed; its error is returned below.
@@ -72,12 +74,14 @@ fn write_packets(
     let dir = images.create_temp_dir()?;
     let layers = previous.iter().map(|dir| dir.path().to_owned()).collect();
     let mut receiver = Receiver::new(dir.path(), Tree::new(layers));
+
     let mut next_check = 0;
     while !receiver.is_done() {
         let packet = packets.blocking_recv().ok_or(ReceiveError::Incomplete)?;
         for reply in receiver.handle(packet)? {
             replies.blocking_send(reply).map_err(|_| ReceiveError::Incomplete)?;
         }
+
         if receiver.received_bytes >= next_check {
             images.check_disk_space()?;
             next_check = receiver.received_bytes + DISK_CHECK_INTERVAL;
@@ -97,20 +101,23 @@ impl FetchOptions<'_> {
 /// Appends `values` to the header `name`. If any value is not valid in a header, all are percent-encoded and
 /// `<name>-encoded` is set.
 fn append_metadata(metadata: &mut MetadataMap, name: &'static str, values: &[String]) {
-    let is_plain = |text: &String| text.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-    let is_encoded = !values.iter().all(is_plain);
+    let is_encoded =
+        values.iter().any(|text| text.bytes().any(|byte| !(b' '..=b'~').contains(&byte)));
     for text in values {
-        let text = match is_encoded {
-            true => utf8_percent_encode(text, NON_ALPHANUMERIC).to_string(),
-            false => text.clone(),
+        let text = if is_encoded {
+            utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+        } else {
+            text.clone()
         };
         // The value now contains only valid header characters.
         if let Ok(value) = AsciiMetadataValue::try_from(text) {
             metadata.append(name, value);
         }
     }
-    let key = AsciiMetadataKey::from_bytes(format!("{name}-encoded").as_bytes());
-    if let (true, Ok(key)) = (is_encoded, key) {
+
+    if is_encoded
+        && let Ok(key) = AsciiMetadataKey::from_bytes(format!("{name}-encoded").as_bytes())
+    {
         metadata.insert(key, AsciiMetadataValue::from_static("1"));
     }
 }

@@ -86,6 +86,7 @@ impl Receiver {
             }
             (PacketType::PacketReq, _) => return Err(ReceiveError::UnexpectedPacket),
         }
+
         let mut replies = Vec::new();
         while self.requested_files.len() < MAX_PENDING_REQUESTS
             && let Some((id, stat)) = self.files_to_request.pop_front()
@@ -95,6 +96,7 @@ impl Receiver {
             self.requested_files.insert(id, (file.map_err(write_error(&path))?, stat));
             replies.push(new_packet(PacketType::PacketReq, id));
         }
+
         if self.listing_complete && self.requested_files.is_empty() && !self.is_done {
             self.finish()?;
             // Send the final packet only once.
@@ -111,19 +113,23 @@ impl Receiver {
         if id >= MAX_FILES {
             return Err(ReceiveError::TooManyFiles(MAX_FILES));
         }
+
         let path = validate_path(&stat.path)?;
         // Later writes must use the validated path.
         stat.path = path.to_string_lossy().into_owned();
         let dest = self.root.join(&path);
+
         if file_kind(stat.mode) == FileKind::Dir {
             self.create_dirs(&path)?;
             self.dir_mtimes.push((dest.clone(), stat.mod_time));
             return set_mode(&dest, stat.mode);
         }
+
         self.create_dirs(path.parent().unwrap_or(Path::new("")))?;
         match file_kind(stat.mode) {
             FileKind::File if !stat.linkname.is_empty() => {
                 let target = validate_path(&stat.linkname)?;
+                // A parent that the receiver did not create could be a symlink out of the root.
                 let parent = target.parent().filter(|parent| *parent != Path::new(""));
                 if parent.is_some_and(|parent| !self.created_dirs.contains(parent)) {
                     let reason = "hard link target does not exist";
@@ -179,14 +185,19 @@ impl Receiver {
         if stat.mod_time % NANOS_PER_SEC == 0 {
             return None;
         }
-        let (parent, name) = (path.parent()?, path.file_name()?);
+
+        // Files are listed by directory, so most lookups have the same parent as the one before.
+        let parent = path.parent()?;
+        let name = path.file_name()?;
         if self.cached_parent.as_ref().is_none_or(|(cached, _)| cached != parent) {
             let walk = self.previous.resolve(parent, false).ok();
             let dir = walk.and_then(|walk| walk.target().cloned()).filter(Node::is_dir);
             self.cached_parent = Some((parent.to_owned(), dir));
         }
+
         let dir = self.cached_parent.as_ref().and_then(|(_, dir)| dir.as_ref())?;
         let node = Tree::child(dir, name).ok().flatten()?;
+
         let meta = &node.meta;
         let time = meta.mtime().checked_mul(NANOS_PER_SEC)?.checked_add(meta.mtime_nsec())?;
         let is_same = meta.is_file()
@@ -204,6 +215,7 @@ impl Receiver {
             self.received_bytes += data.len() as u64;
             return file.write_all(data).map_err(write_error(Path::new(&stat.path)));
         }
+
         let Some((file, stat)) = self.requested_files.remove(&id) else { return Ok(()) };
         drop(file);
         let dest = self.root.join(&stat.path);

@@ -41,11 +41,15 @@ pub async fn send_files(
     let trees = BuildResult::platform_trees(results).await?;
     let files = tokio::task::spawn_blocking(move || list_files(&trees)).await;
     let files = files.map_err(|_| BuildkitError::Interrupted)??;
+
     let (sender, packets) = mpsc::channel(PACKET_QUEUE_SIZE);
     let request = exporter_request(ReceiverStream::new(packets), exporter_id);
     let mut dir_client = session.dir();
     let stat_sender = sender.clone();
     let listing = &files;
+
+    // The client requests files while the listing is still being sent. A packet without
+    // attributes ends the listing.
     let send_stats = async move {
         for (stat, _) in listing {
             send_packet(&stat_sender, Packet { stat: Some(stat.clone()), ..Packet::default() })
@@ -53,6 +57,7 @@ pub async fn send_files(
         }
         send_packet(&stat_sender, Packet::default()).await
     };
+
     let serve_requests = async {
         let mut sender = Some(sender);
         let mut requests = dir_client.diff_copy(request).await?.into_inner();
@@ -76,6 +81,7 @@ pub async fn send_files(
         }
         if sender.is_none() { Ok(()) } else { Err(disconnected()) }
     };
+
     tokio::try_join!(send_stats, serve_requests).map(drop)
 }
 
@@ -111,6 +117,7 @@ where
     let chunks = ReaderStream::with_capacity(reader, CHUNK_SIZE).map_while(std::result::Result::ok);
     let chunks = chunks.map(|data| filesync::BytesMessage { data: data.into() });
     let mut file_client = session.file();
+
     let sending = async {
         let mut response =
             file_client.diff_copy(exporter_request(chunks, exporter_id)).await?.into_inner();
@@ -160,14 +167,17 @@ fn children(dir: &Node, path: &Path) -> std::io::Result<Vec<PathEntry>> {
 
 /// Sends the contents of a file.
 async fn send_file(sender: &mpsc::Sender<Packet>, files: &[StatEntry], id: u32) -> Result<()> {
-    let r#type = PacketType::PacketData.into();
-    let file = usize::try_from(id).ok().and_then(|index| files.get(index));
-    let (_, node) = file
-        .filter(|(_, node)| node.meta.is_file())
-        .ok_or_else(|| BuildkitError::Output(format!("client requested unknown file {id}")))?;
+    let entry = usize::try_from(id).ok().and_then(|index| files.get(index));
+    let Some((_, node)) = entry.filter(|(_, node)| node.meta.is_file()) else {
+        return Err(BuildkitError::Output(format!("client requested unknown file {id}")));
+    };
+
     let node = node.clone();
     let file = tokio::task::spawn_blocking(move || node.open()).await;
     let mut file = tokio::fs::File::from_std(file.map_err(|_| BuildkitError::Interrupted)??);
+
+    // An empty packet marks the end of the file.
+    let r#type = PacketType::PacketData.into();
     loop {
         let mut data = Vec::with_capacity(CHUNK_SIZE);
         let is_end = file.read_buf(&mut data).await? == 0;
