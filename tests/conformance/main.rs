@@ -15,7 +15,6 @@
 //! - [`world`], [`lifecycle`]: orchestration over simulated time.
 #![forbid(unsafe_code)]
 // Malformed cases must be reported as failures instead of panicking, so `unwrap` is only allowed in unit tests.
-#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod allocation;
 mod case;

@@ -1,19 +1,17 @@
 //! Tidy rules, one per module. Each rule is a pure function from parsed input to violations.
+//!
+//! A rule belongs here only if it protects the architecture, safety or wording, and neither rustc,
+//! Clippy nor rustdoc has it. Their lints are enabled in the workspace's `Cargo.toml`.
 
-mod comments;
-mod docs;
+mod code_map;
 mod early_returns;
 mod errors;
 mod imports;
-mod lints;
 mod logs;
-mod markers;
 mod messages;
 mod names;
-mod panics;
 mod paths;
 mod purity;
-mod size;
 mod sleeps;
 mod third_party;
 mod threat_model;
@@ -30,16 +28,12 @@ use crate::workspace::Package;
 type SourceRule = fn(&Source) -> Vec<Violation>;
 
 const SOURCE_RULES: &[SourceRule] = &[
-    comments::check,
     early_returns::check,
     errors::check,
-    lints::check,
     logs::check,
     messages::check,
     names::check,
-    panics::check,
     purity::check,
-    size::check,
     sleeps::check,
     typed_json::check,
     unsafety::check,
@@ -52,13 +46,12 @@ pub fn check(tree: &Tree, packages: &[Package]) -> Vec<Violation> {
         violations.extend(tree.sources.iter().flat_map(rule));
     }
     for file in &tree.files {
-        violations.extend(markers::check(file));
         violations.extend(paths::check(file));
         violations.extend(vocabulary::check(file));
     }
     violations.extend(imports::check(packages));
     violations.extend(third_party::check(packages));
-    violations.extend(docs::check(tree, packages));
+    violations.extend(code_map::check(tree, packages));
     violations.extend(threat_model::check(tree));
     violations
 }

@@ -31,16 +31,6 @@ pub struct Module {
     pub parents: Vec<String>,
 }
 
-/// `#[allow(…)]` or `#[expect(…)]`.
-#[derive(Debug)]
-pub struct LintAttribute {
-    /// Lint names as written in the attribute.
-    pub lints: String,
-    pub has_reason: bool,
-    /// Lines of the annotated item.
-    pub lines: LineRange,
-}
-
 /// Message of an `#[error("…")]` attribute.
 #[derive(Debug)]
 pub struct ErrorText {
@@ -62,7 +52,6 @@ pub struct Outline {
     pub has_module_doc: bool,
     pub forbids_unsafe: bool,
     pub modules: Vec<Module>,
-    pub lints: Vec<LintAttribute>,
     pub errors: Vec<ErrorText>,
     /// Lines of `unsafe { … }`.
     pub unsafe_blocks: Vec<usize>,
@@ -116,14 +105,6 @@ impl Source {
         self.outline.paused_ranges.iter().any(|lines| lines.contains(line))
     }
 
-    /// Returns whether `lint` is suppressed with a reason on this line.
-    pub fn suppresses(&self, lint: &str, line: usize) -> bool {
-        let mut lints = self.outline.lints.iter();
-        lints.any(|attribute| {
-            attribute.has_reason && attribute.lints.contains(lint) && attribute.lines.contains(line)
-        })
-    }
-
     /// Returns the paths, without `.rs`, of test-only modules defined in separate files.
     pub fn test_modules(&self) -> Vec<String> {
         let base = self.module_dir();
@@ -144,11 +125,6 @@ impl Source {
             "lib" | "main" | "mod" => dir.to_owned(),
             _ => base.to_owned(),
         }
-    }
-
-    /// Returns the lines with their 1-based numbers.
-    pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.text.lines().enumerate().map(|(index, line)| (index + 1, line))
     }
 
     /// Returns the starting line of each occurrence of a token sequence.

@@ -1,5 +1,5 @@
 //! Reconciler test harness: a standalone store with simulated agents that reach the desired state instantly.
-#![allow(clippy::unwrap_used, reason = "test code")]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "test code")]
 
 pub mod events;
 

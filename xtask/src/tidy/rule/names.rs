@@ -1,4 +1,4 @@
-//! Modules must have a doc comment and a descriptive name, and must not use `mod.rs`.
+//! Modules must have a doc comment and a descriptive name.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
@@ -18,9 +18,6 @@ pub fn check(source: &Source) -> Vec<Violation> {
             "module-doc",
             "missing //! comment with the module's purpose and guarantees".into(),
         );
-    }
-    if source.path.ends_with("/mod.rs") {
-        report(0, "names", "use foo.rs instead of foo/mod.rs".into());
     }
     for module in &source.outline.modules {
         if GENERIC_NAMES.contains(&module.name.as_str()) {
@@ -49,8 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_generic_names_and_mod_rs() {
+    fn reports_generic_names() {
         assert_eq!(rules(&source("//! A.\nmod utils;\nmod units;")), ["names"]);
-        assert_eq!(rules(&source_at("crates/a/src/b/mod.rs", "//! B.")), ["names"]);
     }
 }

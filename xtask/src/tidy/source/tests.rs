@@ -56,14 +56,6 @@ fn ignores_strings_and_comments() {
 }
 
 #[test]
-fn lint_suppression_covers_its_statement() {
-    let source = source();
-    assert!(source.suppresses("clippy::unwrap_used", 12));
-    assert!(!source.suppresses("clippy::unwrap_used", 13));
-    assert!(!source.suppresses("clippy::expect_used", 12));
-}
-
-#[test]
 fn detects_tests_by_attribute() {
     let source = source();
     assert!(!source.in_test(10) && source.in_test(27));

@@ -4,7 +4,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Expr, Lit, Meta, MetaList};
 
-use super::{ErrorText, LineRange, LintAttribute, Module, Outline, Sleep, tokens};
+use super::{ErrorText, LineRange, Module, Outline, Sleep, tokens};
 
 /// Collects the outline of a file.
 pub fn outline(file: &syn::File) -> Outline {
@@ -132,9 +132,6 @@ impl<'ast> Visit<'ast> for Visitor {
                 }
             }
             Some("cfg") if is_cfg_test(attribute) => self.outline.test_ranges.push(lines),
-            Some("allow" | "expect") => {
-                self.outline.lints.push(parse_lint_attribute(attribute, lines))
-            }
             Some("error") => self.outline.errors.extend(error_text(attribute)),
             _ => (),
         }
@@ -175,12 +172,6 @@ fn attribute_args(attribute: &Attribute) -> String {
 fn is_cfg_test(attribute: &Attribute) -> bool {
     let list = attribute_args(attribute);
     list == "test" || list.starts_with("all(") && list.contains("test") && !list.contains("not(")
-}
-
-fn parse_lint_attribute(attribute: &Attribute, lines: LineRange) -> LintAttribute {
-    let list = attribute_args(attribute);
-    let (lints, reason) = list.split_once("reason=").unwrap_or((list.as_str(), ""));
-    LintAttribute { lints: lints.to_owned(), has_reason: reason.len() > 2, lines }
 }
 
 fn error_text(attribute: &Attribute) -> Option<ErrorText> {
