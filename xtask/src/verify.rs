@@ -8,7 +8,7 @@ use crate::compiler::Compiler;
 use crate::process;
 use crate::setup::cargo_tools::DENY;
 use crate::test::{self, TestRun};
-use crate::workspace::cargo;
+use crate::workspace::{self, cargo};
 use crate::{book, tidy, vm};
 
 /// Runs the checks, fastest first, so that simple mistakes are reported early.
@@ -22,6 +22,7 @@ pub fn run() -> Result<()> {
     let tests = TestRun::new(Compiler::Clippy, &[])?;
     test::concurrently(|| Compiler::Clippy.build("--all-targets").map(drop), || install(&tests))?;
 
+    check_api_docs()?;
     check_dependencies()?;
     tests.execute()?;
     vm::smoke_test(Compiler::Clippy)
@@ -31,6 +32,17 @@ fn install(tests: &TestRun<'_>) -> Result<()> {
     tests.install()?;
     DENY.install()?;
     vm::install()
+}
+
+/// Tests the examples in doc comments, and fails if rustdoc has a warning for any library.
+fn check_api_docs() -> Result<()> {
+    let output_dir = workspace::metadata()?.target_dir.join("checked-docs");
+
+    let mut command = Compiler::Clippy.configure(cargo());
+    command.env("RUSTDOC", workspace::root().join("xtask/wrappers/check-docs"));
+    command.env("DOC_OUTPUT_DIR", output_dir);
+    command.args(["test", "--locked", "--workspace", "--doc", "--no-fail-fast", "--quiet"]);
+    process::run(&mut command).context("the API documentation has errors")
 }
 
 /// Checks dependency licenses, sources and security advisories.
