@@ -35,29 +35,43 @@ pub type InterfaceAddr = (String, IpAddr);
 /// Returns the host's addresses, excluding loopback and link-local addresses.
 pub fn interface_addrs() -> Vec<InterfaceAddr> {
     let Ok(list) = getifaddrs() else { return Vec::new() };
-    list.filter_map(|interface| {
-        let address = interface.address?;
-        let ip = match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-            (Some(v4), _) => IpAddr::V4(v4.ip()),
-            (None, Some(v6)) => IpAddr::V6(v6.ip()),
-            (None, None) => return None,
+
+    let mut addrs = Vec::new();
+    for interface in list {
+        let Some(address) = interface.address else { continue };
+        let ip = if let Some(v4) = address.as_sockaddr_in() {
+            IpAddr::V4(v4.ip())
+        } else if let Some(v6) = address.as_sockaddr_in6() {
+            IpAddr::V6(v6.ip())
+        } else {
+            continue;
         };
-        Some((interface.interface_name, ip))
-    })
-    .filter(|(_, ip)| match ip {
-        IpAddr::V4(v4) => !v4.is_loopback() && !v4.is_link_local(),
-        IpAddr::V6(v6) => !v6.is_loopback() && !v6.is_unicast_link_local(),
-    })
-    .collect()
+
+        if !ip.is_loopback() && !is_link_local(ip) {
+            addrs.push((interface.interface_name, ip));
+        }
+    }
+    addrs
+}
+
+fn is_link_local(ip: IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(v4) => v4.is_link_local(),
+        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+    }
 }
 
 /// Returns the source address of the IPv4 route to `remote` (`HOST:PORT`), unless it is a loopback address. No packet is
 /// sent to `remote`.
 pub async fn source_addr(remote: &str) -> Option<IpAddr> {
     let remote = tokio::net::lookup_host(remote).await.ok()?.find(SocketAddr::is_ipv4)?;
+
+    // Connecting a UDP socket only selects a route and a source address.
     let socket = tokio::net::UdpSocket::bind("0.0.0.0:0").await.ok()?;
     socket.connect(remote).await.ok()?;
-    Some(socket.local_addr().ok()?.ip()).filter(|ip| !ip.is_loopback())
+
+    let source = socket.local_addr().ok()?.ip();
+    if source.is_loopback() { None } else { Some(source) }
 }
 
 /// Parses an address with an optional port: `192.0.2.1`, `192.0.2.1:2377`, `eth0`, `[2001:db8::1]:2377`.
@@ -68,14 +82,18 @@ pub fn parse(text: &str, interfaces: &[InterfaceAddr]) -> Result<SocketAddr, Add
     if let Ok(ip) = text.parse::<IpAddr>() {
         return Ok(SocketAddr::new(ip, DEFAULT_PORT));
     }
+
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => {
-            (name, port.parse().map_err(|_| AddressError::InvalidPort(text.to_owned()))?)
+            let port = port.parse().map_err(|_| AddressError::InvalidPort(text.to_owned()))?;
+            (name, port)
         }
         None => (text, DEFAULT_PORT),
     };
+
+    // An interface stands for its only address, or else for its only IPv4 address.
     let addrs: Vec<IpAddr> =
-        interfaces.iter().filter(|(n, _)| n == name).map(|(_, ip)| *ip).collect();
+        interfaces.iter().filter(|(interface, _)| interface == name).map(|(_, ip)| *ip).collect();
     let v4: Vec<&IpAddr> = addrs.iter().filter(|ip| ip.is_ipv4()).collect();
     match (addrs.as_slice(), v4.as_slice()) {
         ([], _) => Err(AddressError::Unknown(text.to_owned())),
@@ -97,13 +115,16 @@ pub fn advertise_addr(
         if address.ip().is_unspecified() {
             return Err(AddressError::Unspecified(address.ip()));
         }
-        let explicit_port = text.parse::<SocketAddr>().is_ok();
-        let port = if explicit_port { address.port() } else { listen.port() };
+
+        let has_port = text.parse::<SocketAddr>().is_ok();
+        let port = if has_port { address.port() } else { listen.port() };
         return Ok(SocketAddr::new(address.ip(), port));
     }
+
     if !listen.ip().is_unspecified() {
         return Ok(listen);
     }
+
     let candidates: Vec<IpAddr> =
         interfaces.iter().map(|(_, ip)| *ip).filter(IpAddr::is_ipv4).collect();
     match candidates.as_slice() {

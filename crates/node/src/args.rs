@@ -252,10 +252,13 @@ impl Args {
 
     /// Returns the non-loopback listening ports, excluding the cluster port.
     pub fn client_ports(&self) -> Vec<u32> {
-        let addresses = self.docker_api_tcp.iter().chain(&self.ui_addr).map(|port| port.address);
-        let remote =
-            addresses.chain(self.metrics_addr).filter(|address| !address.ip().is_loopback());
-        remote.map(|address| address.port().into()).collect()
+        let api_ports = self.docker_api_tcp.iter().chain(&self.ui_addr);
+        api_ports
+            .map(|port| port.address)
+            .chain(self.metrics_addr)
+            .filter(|address| !address.ip().is_loopback())
+            .map(|address| address.port().into())
+            .collect()
     }
 
     /// Returns the additional certificate names of the API and UI ports.
@@ -271,8 +274,11 @@ impl Args {
             ("advertise-addr", self.advertise_addr.as_ref()),
             ("data-path-addr", self.data_path_addr.as_ref()),
         ];
-        let present = addresses.into_iter().filter_map(|(key, text)| Some((key, text?.as_str())));
-        present.filter(|(_, text)| !text.is_empty())
+
+        addresses.into_iter().filter_map(|(key, text)| match text {
+            Some(text) if !text.is_empty() => Some((key, text.as_str())),
+            _ => None,
+        })
     }
 
     /// Returns the labels by key. The last value of a repeated key takes precedence.
@@ -311,6 +317,7 @@ impl Args {
             Some(path) => path.clone(),
             None => std::env::current_exe()?.with_file_name(name),
         };
+
         anyhow::ensure!(
             path.exists(),
             "{} does not exist: specify its path with {flag}",
@@ -320,16 +327,24 @@ impl Args {
     }
 }
 
-fn parse_collector_url(text: &str) -> Result<String, String> {
+#[derive(Debug, thiserror::Error)]
+#[error("invalid collector URL \"{0}\": expected http[s]://HOST:PORT")]
+struct InvalidCollectorUrl(String);
+
+fn parse_collector_url(text: &str) -> Result<String, InvalidCollectorUrl> {
     match text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")) {
         Some(host) if !host.is_empty() => Ok(text.to_owned()),
-        _ => Err(format!("invalid collector URL \"{text}\": expected http[s]://HOST:PORT")),
+        _ => Err(InvalidCollectorUrl(text.to_owned())),
     }
 }
 
-fn parse_label(text: &str) -> Result<(String, String), String> {
+#[derive(Debug, thiserror::Error)]
+#[error("invalid label \"{0}\": expected KEY=VALUE")]
+struct InvalidLabel(String);
+
+fn parse_label(text: &str) -> Result<(String, String), InvalidLabel> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("invalid label \"{text}\": expected KEY=VALUE")),
+        _ => Err(InvalidLabel(text.to_owned())),
     }
 }

@@ -21,9 +21,9 @@ impl ClusterNetworks for ClusterAttachments {
         Box::pin(async move {
             let allocation =
                 attachments.attach(to_proto(attachment)).await.map_err(to_attach_error)?;
-            let invalid =
-                || AttachError::Rejected(format!("invalid address {}", allocation.address));
-            to_cluster_network(&allocation).ok_or_else(invalid)
+            to_cluster_network(&allocation).ok_or_else(|| {
+                AttachError::Rejected(format!("invalid address {}", allocation.address))
+            })
         })
     }
 
@@ -67,19 +67,22 @@ fn to_attach_error(error: AttachmentError) -> AttachError {
 
 /// Converts an allocation to the standalone container's network and its address in that network.
 fn to_cluster_network(allocation: &Allocation) -> Option<(ClusterNetwork, Ipv4Addr)> {
-    let (network, address) = (&allocation.network, allocation.address.parse().ok()?);
-    let NetworkAssignment { subnet, extra_subnets, spec, .. } = &**network;
-    let mut subnets = std::iter::once(subnet).chain(extra_subnets);
+    let address: Ipv4Addr = allocation.address.parse().ok()?;
+    let network: &NetworkAssignment = &allocation.network;
+
+    let subnet = std::iter::once(&network.subnet)
+        .chain(&network.extra_subnets)
+        .filter_map(|text| text.parse::<ipnet::Ipv4Net>().ok())
+        .find(|subnet| subnet.contains(&address))?;
+
     let cluster_network = ClusterNetwork {
         id: network.id.clone(),
         name: network.name.clone(),
-        subnet: subnets.find_map(|text| {
-            text.parse::<ipnet::Ipv4Net>().ok().filter(|subnet| subnet.contains(&address))
-        })?,
+        subnet,
         gateway: network.gateway.parse().ok()?,
         subnet6: network.subnet6.parse().ok(),
         gateway6: network.gateway6.parse().ok(),
-        is_internal: spec.as_ref().is_some_and(|spec| spec.internal),
+        is_internal: network.spec.as_ref().is_some_and(|spec| spec.internal),
     };
     Some((cluster_network, address))
 }
@@ -93,6 +96,7 @@ pub async fn handle_revocations(attachments: Attachments, containers: Containers
                 container = %name, network = %network_id, reason,
                 "disconnecting container from cluster network"
             );
+
             if let Err(error) = containers.force_detach(&container_id, &network_id).await {
                 tracing::warn!(container = %name, %error,
                     "failed to disconnect container from cluster network");

@@ -51,6 +51,7 @@ impl NodeAudit {
         match effect(request.uri().path())? {
             Effect::Audited => Some(self.new_pending_event(request)),
             Effect::AuditedBeforeCall => {
+                // Dropping a pending event queues it.
                 drop(self.new_pending_event(request));
                 let connection = self.session.borrow().connection.clone()?;
                 self.report_batch(connection, FLUSH_TIMEOUT).await;
@@ -67,17 +68,25 @@ impl NodeAudit {
 
     fn new_pending_event(&self, request: &mut Request<Body>) -> PendingEvent {
         let session = self.session.borrow();
+
         // For local root calls, the managers fill in the node and the user name.
         let user = match request.extensions().get() {
             Some(Caller::Client { client_id }) => {
-                let client = session.find_api_client(|client| client.id == *client_id);
-                client.map_or(client_id, |client| &client.name).clone()
+                match session.find_api_client(|client| client.id == *client_id) {
+                    Some(client) => client.name.clone(),
+                    None => client_id.clone(),
+                }
             }
             _ => String::new(),
         };
+
         // The object defaults to the node itself.
         let node = session.message.as_ref().and_then(|message| message.node.as_ref());
-        let object = node.map_or_else(|| "node".into(), |node| format!("node {}", node.hostname()));
+        let object = match node {
+            Some(node) => format!("node {}", node.hostname()),
+            None => "node".to_owned(),
+        };
+
         let origin = AuditEvent { user, object, ..AuditEvent::default() };
         self.recorder.begin(request, origin, unix_nanos(SystemTime::now()))
     }
@@ -86,18 +95,21 @@ impl NodeAudit {
     pub async fn run(mut self) {
         loop {
             self.recorder.wait_for_events().await;
+
             let connected = self.session.wait_for(|state| state.connection.is_some());
             let _ = timeout(SESSION_TIMEOUT, connected).await;
+
             let state = self.session.borrow().clone();
             if let Some(connection) = state.connection {
-                if self.report_batch(connection, REPORT_TIMEOUT).await
-                    && self.recorder.has_full_batch()
-                {
+                let is_accepted = self.report_batch(connection, REPORT_TIMEOUT).await;
+                if is_accepted && self.recorder.has_full_batch() {
                     continue;
                 }
             } else if state.message.is_none() {
+                // The node is not in a cluster, so there is no audit log: discard the events.
                 while !self.recorder.take_batch().0.is_empty() {}
             }
+
             sleep(REPORT_INTERVAL).await;
         }
     }
@@ -106,9 +118,9 @@ impl NodeAudit {
     async fn report_batch(&self, connection: Connection, time_limit: Duration) -> bool {
         let (events, dropped) = self.recorder.take_batch();
         let request = ReportAuditEventsRequest { events: events.clone(), dropped };
-        let result =
-            timeout(time_limit, AuditClient::new(connection.channel).report_audit_events(request))
-                .await;
+        let mut client = AuditClient::new(connection.channel);
+        let result = timeout(time_limit, client.report_audit_events(request)).await;
+
         let is_accepted = matches!(result, Ok(Ok(_)));
         if !is_accepted {
             tracing::debug!(?result, "failed to report audit events");

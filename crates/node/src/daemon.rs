@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use swarm_agent::ImageService;
 use swarm_agent::images::service::FetcherSource;
 use swarm_budget::Budgets;
+use swarm_engine::Phase;
 use swarm_engine::image_gc;
-use swarm_engine::{ContainerState, Phase};
 use swarm_plugin::Plugins;
 use swarm_rpc::images_server::ImagesServer;
 use swarm_rpc::node_control_server::NodeControlServer;
@@ -54,55 +54,78 @@ pub async fn run(
     cancel: CancellationToken,
 ) -> Result<()> {
     let host = Arc::new(Host::open(args, config, budgets, cancel.clone()).await?);
-    let socket_file = socket_path(&host.args.host).map_err(anyhow::Error::msg)?;
-    let listener = bind_local(&socket_file).await;
-    let listener = listener.with_context(|| format!("failed to bind {}", socket_file.display()))?;
+
+    let socket_file = socket_path(&host.args.host)?;
+    let listener = bind_local(&socket_file)
+        .await
+        .with_context(|| format!("failed to bind {}", socket_file.display()))?;
     record_state_dir(&host.args);
+
     crate::features::enforce_trust_policy(&host).await;
     let repairs = spawn_network_repairs(&host);
     let log_forwarding = crate::logs::spawn(host.clone());
+
     // Register the plugins before any container is resumed.
     let Args { state_dir, run_dir, .. } = &host.args;
-    let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone()).await;
-    let plugins = plugins.context("failed to load plugins")?;
+    let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone())
+        .await
+        .context("failed to load plugins")?;
+
     let membership = Arc::new(Membership::resume(host.clone()).await?);
     let containers = new_containers(&host);
+
     let shutdown = Shutdown::new(host.engine.clone(), containers.clone(), plugins.clone());
     let routes = local_routes(&host, &membership, shutdown);
-    let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone());
-    let router = router.with_metrics(host.rpc_metrics.clone()).with_audit(host.audit.clone());
+    let router = Router::new(routes, &LOCAL_SERVICES, host.manager_routes.clone())
+        .with_metrics(host.rpc_metrics.clone())
+        .with_audit(host.audit.clone());
     tokio::spawn(cancel.clone().run_until_cancelled_owned(host.audit.clone().run()));
+
     containers.resume().await;
     spawn_maintenance(&host, &containers);
     spawn_certificate_renewer(&host);
     metrics::serve(&host, &membership).await?;
+
     let support = crate::support::collector(&membership);
     let docker =
         DockerApi::serve(&host, router.clone(), containers.clone(), plugins, support).await?;
     crate::reload::spawn(&host, hangups, docker.api.clone());
     let webhooks = crate::gitops::start(&membership, router.clone());
     ui::serve(&host, router.clone(), webhooks).await?;
+
     // Serve the local socket last, so that a response implies that the Docker API sockets exist. Earlier connections
     // wait in the backlog.
-    let (engine, budgets) = (host.engine.clone(), host.budgets.clone());
-    let serving = tokio::spawn(serve_local(listener, engine, router, budgets, cancel.clone()));
+    let serving = tokio::spawn(serve_local(
+        listener,
+        host.engine.clone(),
+        router,
+        host.budgets.clone(),
+        cancel.clone(),
+    ));
+
     tracing::info!(socket = %socket_file.display(), "swarmd started");
     service_manager::notify_ready();
     tokio::spawn(service_manager::run_watchdog(host.engine.clone()));
+
     let address_monitor = tokio::spawn({
         let membership = membership.clone();
         async move { membership.watch_host_addresses().await }
     });
+
+    // Run until the daemon is asked to stop or a component fails.
     let mut fatal = host.fatal_error.subscribe();
-    let reason = tokio::select! {
+    let fatal_error = tokio::select! {
         () = cancel.cancelled() => None,
         Ok(reason) = fatal.wait_for(Option::is_some) => reason.clone(),
     };
+
     service_manager::notify_stopping();
     cancel.cancel();
-    let is_running = |container: &ContainerState| container.phase == Phase::Running;
-    let has_containers =
-        membership.member().await.is_some() || host.engine.list().iter().any(is_running);
+
+    // Containers keep running without the daemon, and may have a Docker API socket mounted.
+    let has_containers = membership.member().await.is_some()
+        || host.engine.list().iter().any(|container| container.phase == Phase::Running);
+
     membership.stop().await;
     address_monitor.await.context("host address monitor failed")?;
     serving.await.context("local socket server failed")?;
@@ -111,7 +134,8 @@ pub async fn run(
     repairs.await.context("network repair failed")?;
     log_forwarding.await.context("log forwarding failed")?;
     let _ = std::fs::remove_file(&socket_file);
-    match reason {
+
+    match fatal_error {
         Some(reason) => Err(anyhow::anyhow!(reason)),
         None => Ok(()),
     }
@@ -132,6 +156,7 @@ fn new_containers(host: &Host) -> Containers {
 fn spawn_maintenance(host: &Host, containers: &Containers) {
     let revocations = handle_revocations(host.attachments.clone(), containers.clone());
     tokio::spawn(host.cancel.clone().run_until_cancelled_owned(revocations));
+
     let gc = image_gc::run(
         host.engine.clone(),
         Box::new(host.cluster_references()),
@@ -165,6 +190,7 @@ fn local_routes(host: &Host, membership: &Arc<Membership>, shutdown: Shutdown) -
         images: images.clone(),
     };
     let engine = EngineService::for_users(host.docker_handler.clone(), host.session.subscribe());
+
     let mut routes = Routes::builder();
     routes
         .add_service(NodeControlServer::new(NodeService::new(membership.clone(), shutdown)))

@@ -58,6 +58,7 @@ impl DockerApi {
         let system_info = system_info::collect(host, support)
             .await
             .context("failed to collect system information")?;
+
         let local = router.clone().map_request(|mut request: Request<Body>| {
             request.extensions_mut().insert(Caller::Local);
             request
@@ -72,23 +73,29 @@ impl DockerApi {
             system_info,
             host.cancel.clone(),
         );
+
         let handler = ApiServer::new(api.clone(), client_factory(router.clone()));
         host.docker_handler
             .set(handler.clone())
             .map_err(|_| anyhow!("Docker API server is already running"))?;
+
         let (sender, accepted) = mpsc::channel(ACCEPT_QUEUE_SIZE);
         let ports = open_ports(host, sender).await?;
         let (sockets, listeners) =
             Sockets::open(host).await.context("failed to open Docker API sockets")?;
-        let (mut server_tasks, cancel) = (JoinSet::new(), &host.cancel);
+
+        let mut server_tasks = JoinSet::new();
         if !ports.is_empty() {
             let service = ClientService { router, session: host.session.subscribe() };
-            server_tasks.spawn(service.serve(accepted, cancel.clone()));
+            server_tasks.spawn(service.serve(accepted, host.cancel.clone()));
         }
-        listeners
-            .into_iter()
-            .for_each(|socket| spawn_server(&mut server_tasks, socket, &handler, host));
-        ports.into_iter().for_each(|port| spawn_server(&mut server_tasks, port, &handler, host));
+        for socket in listeners {
+            spawn_server(&mut server_tasks, socket, &handler, host);
+        }
+        for port in ports {
+            spawn_server(&mut server_tasks, port, &handler, host);
+        }
+
         Ok(Self { api, server_tasks, sockets })
     }
 
@@ -97,6 +104,7 @@ impl DockerApi {
         while let Some(result) = self.server_tasks.join_next().await {
             result.context("Docker API server failed")?;
         }
+
         self.sockets.wait_handed_over().await;
         if !has_containers {
             self.sockets.remove().await;
@@ -120,9 +128,13 @@ fn spawn_server(
 fn client_factory(router: Router) -> ClientFactory {
     // gRPC services are not `Sync`. The lock is only held to clone the router.
     let router = Mutex::new(router);
+
     Arc::new(move |user: &User| {
-        let (client_id, remote_addr) = (user.client.id.clone(), user.remote_addr);
-        Client::in_process(router.lock().clone().map_request(move |mut request: Request<Body>| {
+        let client_id = user.client.id.clone();
+        let remote_addr = user.remote_addr;
+
+        let router = router.lock().clone();
+        Client::in_process(router.map_request(move |mut request: Request<Body>| {
             let extensions = request.extensions_mut();
             extensions.insert(Caller::Client { client_id: client_id.clone() });
             extensions.insert(TcpConnectInfo { local_addr: None, remote_addr });
@@ -145,15 +157,15 @@ async fn open_ports(
 ) -> Result<Vec<ClientPort>> {
     let mut ports = Vec::new();
     for port in &host.args.docker_api_tcp {
-        let listener = TcpListener::bind(port.address).await;
-        let listener = listener
+        let listener = TcpListener::bind(port.address)
+            .await
             .with_context(|| format!("failed to bind --docker-api-tcp {}", port.address))?;
-        let (tls, session) = (host.api_tls.subscribe(), host.session.subscribe());
+
         ports.push(ClientPort::new(
             listener,
             port.access,
-            tls,
-            session,
+            host.api_tls.subscribe(),
+            host.session.subscribe(),
             grpc_connections.clone(),
             &host.budgets,
         ));
@@ -163,11 +175,14 @@ async fn open_ports(
 
 /// Spawns a task that obtains and renews the server certificate, if the node serves remote clients.
 pub fn spawn_certificate_renewer(host: &Host) {
-    if host.args.serves_clients() {
-        let extra_names =
-            host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect();
-        let (session, tls) = (host.session.subscribe(), host.api_tls.clone());
-        let renewer = CertificateRenewer { extra_names, session, tls };
-        tokio::spawn(host.cancel.clone().run_until_cancelled_owned(renewer.run()));
+    if !host.args.serves_clients() {
+        return;
     }
+
+    let renewer = CertificateRenewer {
+        extra_names: host.args.docker_api_tcp.iter().flat_map(|port| port.names.clone()).collect(),
+        session: host.session.subscribe(),
+        tls: host.api_tls.clone(),
+    };
+    tokio::spawn(host.cancel.clone().run_until_cancelled_owned(renewer.run()));
 }

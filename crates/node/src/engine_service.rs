@@ -60,6 +60,7 @@ impl EngineService {
     fn authorize<T>(&self, request: &Request<T>) -> Result<Option<User>, Status> {
         let source_addr =
             request.extensions().get::<TcpConnectInfo>().and_then(|info| info.remote_addr);
+
         let impersonation = match (request.extensions().get::<Caller>(), &self.allowed_callers) {
             (Some(Caller::Local), AllowedCallers::Users) => return Ok(None),
             (Some(Caller::Client { client_id }), AllowedCallers::Users) => {
@@ -76,13 +77,13 @@ impl EngineService {
                 impersonation
             }
         };
+
         let state = self.session.borrow();
-        let client = state.find_api_client(|client| client.id == impersonation.client_id).cloned();
-        let unknown = || Status::permission_denied("this client was removed from the swarm");
-        Ok(Some(User {
-            client: client.ok_or_else(unknown)?,
-            remote_addr: impersonation.source_addr,
-        }))
+        let Some(client) = state.find_api_client(|client| client.id == impersonation.client_id)
+        else {
+            return Err(Status::permission_denied("this client was removed from the swarm"));
+        };
+        Ok(Some(User { client: client.clone(), remote_addr: impersonation.source_addr }))
     }
 
     /// Denies all callers except current managers. The certificate is not sufficient, because a demoted manager still has it.
@@ -90,11 +91,13 @@ impl EngineService {
         let Caller::Node { node_id, role: NodeRole::Manager, .. } = caller else {
             return Err(Status::permission_denied("only managers may access a node's containers"));
         };
+
         let state = self.session.borrow();
         let mut managers = state.message.iter().flat_map(|message| &message.managers);
         if node_id == local_node_id || managers.any(|manager| manager.node_id == *node_id) {
             return Ok(());
         }
+
         let message = format!("node {node_id} is not a known manager");
         Err(Status::permission_denied(message))
     }
@@ -108,8 +111,10 @@ impl NodeEngine for EngineService {
         request: Request<Streaming<EngineChunk>>,
     ) -> Result<Response<Self::ConnectEngineStream>, Status> {
         let user = self.authorize(&request)?;
-        let starting = || Status::unavailable("the daemon on this node is still starting");
-        let handler = self.handler.get().ok_or_else(starting)?.clone();
+        let Some(handler) = self.handler.get().cloned() else {
+            return Err(Status::unavailable("the daemon on this node is still starting"));
+        };
+
         let (writer, messages) = chunk_writer();
         let disconnected = CancellationToken::new();
         let reader = DisconnectReader {
@@ -118,6 +123,9 @@ impl NodeEngine for EngineService {
             disconnected: Box::pin(disconnected.clone().cancelled_owned()),
         };
         swarm_budget::spawn(handler.serve_connection(join(reader, writer), user));
+
+        // The server drops the response stream when the client disconnects. The stream owns the
+        // guard, so this also fails the reader.
         let guard = disconnected.drop_guard();
         let response = messages.map(move |message| {
             let _until_dropped = &guard;
@@ -145,6 +153,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for DisconnectReader<R> {
             ready!(self.disconnected.as_mut().poll(cx));
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
+
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.reader).poll_read(cx, buffer))?;
         self.is_eof = buffer.filled().len() == before;

@@ -51,6 +51,8 @@ pub struct ExternalSystems {
 }
 
 impl ExternalSystems {
+    /// Connects the features to this host. Fails if the volume helper or the scanner is
+    /// unavailable.
     pub fn new(host: &Host, credentials: &Credentials, fetcher: Fetcher) -> Result<Self> {
         let cluster_id = credentials.identity().cluster_id.clone();
         Ok(Self {

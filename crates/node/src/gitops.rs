@@ -21,25 +21,32 @@ pub fn start(membership: &Arc<Membership>, router: Router) -> Webhooks {
         request.extensions_mut().insert(Caller::Local);
         request
     }));
-    let (host, clients) = (&membership.host, client_factory(router));
-    host.gitops.send_replace(Some(Arc::new(Syncer::new(
-        host.stack_helper.clone(),
-        clients.clone(),
-        admin,
-    ))));
+    let clients = client_factory(router);
+
+    let host = &membership.host;
+    let syncer = Syncer::new(host.stack_helper.clone(), clients.clone(), admin);
+    host.gitops.send_replace(Some(Arc::new(syncer)));
+
     let membership = membership.clone();
-    let view = move || {
+    let store_view = Box::new(move || {
         let member = membership.try_member();
-        async move { Some(member?.manager().await?.store().view()) }.boxed()
-    };
-    Webhooks::new(Box::new(view), clients)
+        async move {
+            let manager = member?.manager().await?;
+            Some(manager.store().view())
+        }
+        .boxed()
+    });
+    Webhooks::new(store_view, clients)
 }
 
+/// Returns a factory for cluster clients that act on behalf of an API client.
 fn client_factory(router: Router) -> ClientFactory {
     // gRPC services are not `Sync`. The lock is only held to clone the router.
     let router = Mutex::new(router);
+
     Arc::new(move |identity: ApiClient| {
-        Client::in_process(router.lock().clone().map_request(move |mut request: Request<Body>| {
+        let router = router.lock().clone();
+        Client::in_process(router.map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(Caller::Client { client_id: identity.id.clone() });
             // The managers derive the rights from the store. Node services know only the clients that have a certificate.
             request.extensions_mut().insert(identity.clone());

@@ -112,6 +112,7 @@ impl Host {
     ) -> Result<Self> {
         let generic_resources = resource::parse_advertised(&args.node_generic_resource)
             .context("invalid --node-generic-resource")?;
+
         let session = watch::Sender::default();
         let mut registries = args.registry_access();
         registries.trusted = registry::lookup(session.subscribe());
@@ -124,8 +125,10 @@ impl Host {
             registries,
             plugin_dirs: args.plugin_dir.clone(),
         };
+
         let volume_program = args.volume_program()?;
         let stack_helper = swarm_stack_source::StackHelper::new(args.stack_program()?);
+
         let private = PRIVATE_DIRS.map(|name| args.run_dir.join(name));
         for dir in std::iter::once(&args.state_dir).chain(&private) {
             create_private_dir(dir)
@@ -134,13 +137,16 @@ impl Host {
         // Members of the `docker` group must be able to reach the socket in this directory.
         fs::set_permissions(&args.run_dir, Permissions::from_mode(0o711))
             .with_context(|| format!("failed to set permissions of {}", args.run_dir.display()))?;
+
         let dir = args.state_dir.clone();
         let lock = tokio::task::spawn_blocking(move || lock_state_dir(&dir)).await??;
         let engine =
             Engine::open(engine_config).await.context("failed to open the container engine")?;
+
         let state_dir = StateDir::new(&args.state_dir);
         let runtime = budgets.runtime(Pool::Cluster).clone();
         let network = NodeNetwork::open(&args, &state_dir, runtime).await?;
+
         // The Raft store may be on a separate disk.
         let disks = vec![args.state_dir.clone(), state_dir.raft_dir()];
         Ok(Self {
@@ -177,7 +183,9 @@ impl Host {
 
     /// Returns a client that asks the managers, with the node's own credentials, what the cluster's services refer to.
     pub fn cluster_references(&self) -> ClusterReferences {
-        let (session, state_dir) = (self.session.subscribe(), self.state_dir.clone());
+        let session = self.session.subscribe();
+        let state_dir = self.state_dir.clone();
+
         ClusterReferences::new(move || {
             let session = session.borrow();
             match &session.connection {
@@ -211,6 +219,7 @@ async fn open_log_forwarder(
     let options = args.log_opt.iter().cloned().collect();
     let default_driver = DefaultDriver::new(&args.log_driver, options)
         .context("invalid --log-driver or --log-opt")?;
+
     let dir = args.state_dir.join(LOG_FORWARDER_DIR);
     let config = ForwarderConfig { dir, hostname: args.node_name(), default_driver };
     LogForwarder::open(config, engine, cancel).await.context("failed to open the log forwarder")

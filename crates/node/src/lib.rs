@@ -65,11 +65,12 @@ const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(3600);
 
 /// Runs the command in the arguments of the process.
 pub fn main() -> ExitCode {
-    let command_line = CommandLine::parse(std::env::args_os().skip(1).collect());
-    let command_line = command_line.unwrap_or_else(|error| error.exit());
+    let command_line = CommandLine::parse(std::env::args_os().skip(1).collect())
+        .unwrap_or_else(|error| error.exit());
     if let Some(path) = &command_line.flags.import_docker_config {
         return exit_code(config::docker::import(path));
     }
+
     let _flush = FlushGuard;
     let (config, log) = match configure(&command_line) {
         Ok(Some(configured)) => configured,
@@ -79,16 +80,19 @@ pub fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
+
     // A core dump would write in-memory keys and secrets to disk.
     if let Err(error) = nix::sys::prctl::set_dumpable(false) {
         tracing::warn!(%error, "failed to disable core dumps, which may contain keys");
     }
+
     let args = &config.args;
     match &args.command {
         Some(Command::Recover(options)) => return exit_code(recover::run(args, options)),
         Some(Command::Inspect(options)) => return exit_code(recover::inspect::run(args, options)),
         Some(Command::Shutdown) | None => {}
     }
+
     let running = RunningConfig::new(command_line, &config, log);
     match run(config.args, running) {
         Ok(()) => ExitCode::SUCCESS,
@@ -109,12 +113,15 @@ fn configure(command_line: &CommandLine) -> anyhow::Result<Option<(Config, Log)>
         }
         result => result?,
     };
+
     let args = &config.args;
     if args.validate {
-        return validate::run(&config).map(|()| None);
+        validate::run(&config)?;
+        return Ok(None);
     }
+
     args.proxy.apply_to_process().context("failed to apply the proxy settings")?;
-    let filter = logging::parse_filter(&args.log_level, args.debug).map_err(anyhow::Error::msg)?;
+    let filter = logging::parse_filter(&args.log_level, args.debug)?;
     let log = logging::start(filter, args.log_format).context("failed to start logging")?;
     Ok(Some((config, log)))
 }
@@ -135,17 +142,23 @@ fn run(args: Args, config: RunningConfig) -> anyhow::Result<()> {
     if let Err(error) = swarm_engine::ulimit::raise_nofile_limit() {
         tracing::warn!(%error, "failed to raise open file limit");
     }
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.thread_keep_alive(THREAD_KEEP_ALIVE).enable_all().build()?;
+
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
+        .enable_all()
+        .build()?;
+
     // The API runtimes are declared after the main runtime so that they are dropped first: their tasks use sockets that
     // are registered with the main runtime.
     let api_runtimes = Runtimes::start(THREAD_KEEP_ALIVE)?;
     let budgets = Budgets::new(&api_runtimes, runtime.handle().clone());
+
     let cancel = CancellationToken::new();
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let hangups = signal(SignalKind::hangup())?;
+
         let on_signal = cancel.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -155,6 +168,7 @@ fn run(args: Args, config: RunningConfig) -> anyhow::Result<()> {
             tracing::info!("received signal; shutting down");
             on_signal.cancel();
         });
+
         if matches!(args.command, Some(Command::Shutdown)) {
             return shutdown::command::run(args, config, budgets, cancel).await;
         }

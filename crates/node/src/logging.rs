@@ -17,6 +17,17 @@ const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// Size in bytes of the lines kept for support bundles, because standard error may not be readable.
 const HISTORY_SIZE: usize = 512 << 10;
 
+/// Error returned for an invalid value of `--log-level`.
+#[derive(Debug, thiserror::Error)]
+pub enum FilterError {
+    #[error("filters on spans and fields are not supported, got {0:?}")]
+    SpanFilter(String),
+    #[error(
+        "expected error, warn, info, debug, trace or a filter such as warn,swarm=debug, got {0:?}"
+    )]
+    Syntax(String),
+}
+
 /// Starts logging to standard error.
 pub fn start(filter: EnvFilter, format: LogFormat) -> io::Result<Log> {
     let format = match format {
@@ -38,19 +49,23 @@ pub fn directives(level: &str) -> String {
 }
 
 /// Parses the values of `--log-level` and `--debug`.
-pub fn parse_filter(level: &str, is_debug: bool) -> Result<EnvFilter, String> {
+pub fn parse_filter(level: &str, is_debug: bool) -> Result<EnvFilter, FilterError> {
     if level.contains('[') {
-        return Err(format!("filters on spans and fields are not supported, got {level:?}"));
+        return Err(FilterError::SpanFilter(level.to_owned()));
     }
 
-    let expected = "expected error, warn, info, debug, trace or a filter such as warn,swarm=debug";
     // The library reads a misspelled level as the name of a module, which would silence the log.
-    let is_valid =
-        |part: &str| part.contains('=') || LEVELS.iter().any(|l| l.eq_ignore_ascii_case(part));
+    let has_unknown_level = level.split(',').any(|part| !part.contains('=') && !is_level(part));
+
     let suffix = if is_debug { ",swarm=debug" } else { "" };
-    let filter = EnvFilter::try_new(directives(level) + suffix).ok();
-    let filter = filter.filter(|_| level.split(',').all(is_valid));
-    filter.ok_or_else(|| format!("{expected}, got {level:?}"))
+    match EnvFilter::try_new(directives(level) + suffix) {
+        Ok(filter) if !has_unknown_level => Ok(filter),
+        _ => Err(FilterError::Syntax(level.to_owned())),
+    }
+}
+
+fn is_level(text: &str) -> bool {
+    LEVELS.iter().any(|level| level.eq_ignore_ascii_case(text))
 }
 
 #[cfg(test)]

@@ -33,14 +33,15 @@ async fn apply_cluster_settings(host: &Host) {
             let node_id = message.node.as_ref().map(|node| node.id.clone()).unwrap_or_default();
             (message.default_log_driver.clone(), message.log_export.clone(), node_id)
         });
-        // A member keeps its settings while it has no session.
-        let is_member = settings.is_some() || host.state_dir.has_membership();
-        let is_waiting = is_member && settings.is_none();
+
+        // A member keeps its settings while it has no session. Otherwise the defaults apply.
+        let is_waiting = settings.is_none() && host.state_dir.has_membership();
         if !is_waiting {
             let (driver, export, node_id) = settings.unwrap_or_default();
             host.logs.set_task_default(driver);
             host.logs.set_export(export, node_id).await;
         }
+
         tokio::select! {
             // The host holds the sender, so the channel cannot close.
             _ = session.changed() => {}

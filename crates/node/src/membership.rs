@@ -45,9 +45,11 @@ impl Membership {
         if host.args.force_new_cluster {
             force_new_cluster(&host).await?;
         }
+
         let membership =
             Self { host, member: Mutex::default(), locked_state: parking_lot::Mutex::default() };
         let host = &membership.host;
+
         match load_identity_and_settings(&host.state_dir)? {
             (Some(stored), Some(settings)) => {
                 match membership.identity_or_mark_locked(stored, &settings)? {
@@ -65,6 +67,7 @@ impl Membership {
                 .wipe()
                 .context("failed to clean up after an interrupted init or join")?,
         }
+
         Ok(membership)
     }
 
@@ -90,6 +93,7 @@ impl Membership {
         let state = &self.host.state_dir;
         let settings = state.settings().context("failed to load node settings")?;
         let settings = settings.context("the node's settings are missing")?;
+
         match state.identity().context("failed to load node identity")? {
             Some(StoredIdentity::Unlocked(identity)) => {
                 Member::resume(&self.host, *identity, settings).await
@@ -112,22 +116,30 @@ fn load_identity_and_settings(
              remains)"
         )
     };
+
     let identity = state.identity().with_context(recovery_hint)?;
     let settings = state.settings().with_context(recovery_hint)?;
+
+    // Only a node that has become a member must have both files.
+    if !state.has_membership() {
+        return Ok((identity, settings));
+    }
     let missing = match (&identity, &settings) {
-        _ if !state.has_membership() => return Ok((identity, settings)),
         (None, _) => "node identity is missing",
         (_, None) => "node settings are missing",
-        _ => return Ok((identity, settings)),
+        (Some(_), Some(_)) => return Ok((identity, settings)),
     };
     Err(anyhow::anyhow!("{missing} in {dir}").context(recovery_hint()))
 }
 
 async fn force_new_cluster(host: &Host) -> Result<()> {
-    let (state, advertise) = (host.state_dir.clone(), host.args.advertise_addr.clone());
-    let addresses = force::AddressOverrides { listen: None, advertise };
-    let work = move || force::run_at_startup(&state, &addresses);
-    tokio::task::spawn_blocking(work).await?.context("--force-new-cluster")
+    let state = host.state_dir.clone();
+    let addresses =
+        force::AddressOverrides { listen: None, advertise: host.args.advertise_addr.clone() };
+
+    tokio::task::spawn_blocking(move || force::run_at_startup(&state, &addresses))
+        .await?
+        .context("--force-new-cluster")
 }
 
 #[cfg(test)]

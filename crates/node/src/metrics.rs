@@ -19,6 +19,7 @@ use anyhow::{Context, Result};
 use swarm_agent::usage::HostUsage;
 use swarm_control::metrics::Metrics;
 use swarm_engine::ContainerState;
+use swarm_metrics::{Metric, encode_text};
 
 pub use self::server::check_token;
 
@@ -28,7 +29,6 @@ use self::node::{NetworkMetrics, NodeMetrics, ProcessUsage};
 use self::server::MetricsServer;
 use crate::host::Host;
 use crate::membership::{Member, Membership};
-use swarm_metrics::{Metric, encode_text};
 
 /// Collects metrics for a scrape.
 struct Exporter {
@@ -40,11 +40,14 @@ struct Exporter {
 /// Serves metrics on `--metrics-addr`, if specified, until the host is canceled.
 pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()> {
     let Some(address) = host.args.metrics_addr else { return Ok(()) };
-    let server = MetricsServer::bind(host, address).await;
-    let server = server.with_context(|| format!("--metrics-addr {address}"))?;
+    let server = MetricsServer::bind(host, address)
+        .await
+        .with_context(|| format!("--metrics-addr {address}"))?;
+
     let events = EventCounts::default();
     let counter = events.clone().run(host.engine.clone());
     tokio::spawn(host.cancel.clone().run_until_cancelled_owned(counter));
+
     let exporter = Exporter { host: host.clone(), membership: membership.clone(), events };
     tokio::spawn(host.cancel.clone().run_until_cancelled_owned(server.serve(exporter)));
     Ok(())
@@ -52,8 +55,12 @@ pub async fn serve(host: &Arc<Host>, membership: &Arc<Membership>) -> Result<()>
 
 /// Collects the current metrics without an endpoint. Container events are counted only for the endpoint.
 pub async fn snapshot(membership: &Arc<Membership>) -> Result<String> {
-    let (host, membership) = (membership.host.clone(), membership.clone());
-    Exporter { host, membership, events: EventCounts::default() }.scrape().await
+    let exporter = Exporter {
+        host: membership.host.clone(),
+        membership: membership.clone(),
+        events: EventCounts::default(),
+    };
+    exporter.scrape().await
 }
 
 impl Exporter {
@@ -64,7 +71,9 @@ impl Exporter {
             Some(member) => member.manager().await,
             None => None,
         };
+
         let node = self.node_metrics(member.as_ref()).await?;
+
         let problems = match &manager {
             Some(manager) => manager.problems().await.unwrap_or_default(),
             None => Vec::new(),
@@ -76,15 +85,19 @@ impl Exporter {
             metrics
         });
         let cluster = collection.await.context("failed to collect cluster metrics")?;
+
         Ok(render(&node, cluster)?)
     }
 
     async fn node_metrics(&self, member: Option<&Member>) -> Result<NodeMetrics> {
         let host = &self.host;
         let (images, image_bytes) = host.engine.images().count_and_size().await?;
+
         let dir = host.args.state_dir.clone();
-        let read_usage = move || (HostUsage::read(&dir), ProcessUsage::read());
-        let (usage, process) = tokio::task::spawn_blocking(read_usage).await?;
+        let (usage, process) =
+            tokio::task::spawn_blocking(move || (HostUsage::read(&dir), ProcessUsage::read()))
+                .await?;
+
         let identity = member.map(Member::identity);
         let has_session = host.session.borrow().connection.is_some();
         let networks = match member {
@@ -95,6 +108,7 @@ impl Exporter {
             Some(member) => proxy_metrics(member).await,
             None => ProxyMetrics::default(),
         };
+
         Ok(NodeMetrics {
             http_proxy,
             hostname: host.args.node_name(),
@@ -119,12 +133,14 @@ impl Exporter {
 }
 
 async fn network_metrics(member: &Member) -> NetworkMetrics {
-    let (agent, net) = (member.agent(), member.net());
+    let agent = member.agent();
     let network_count =
         agent.assignments().borrow().as_ref().map_or(0, |assignments| assignments.networks.len());
     let dns_queries = agent.networks().sandboxes().dns().query_count().await.ok();
-    let status = net.tunnel_status().await.ok().flatten().unwrap_or_default();
+
+    let status = member.net().tunnel_status().await.ok().flatten().unwrap_or_default();
     let open_tunnels = status.peers.values().filter(|peer| peer.keys.is_some()).count();
+
     NetworkMetrics {
         network_count,
         dns_queries,
@@ -137,9 +153,9 @@ async fn network_metrics(member: &Member) -> NetworkMetrics {
 async fn proxy_metrics(member: &Member) -> ProxyMetrics {
     let proxy = member.agent().http_proxy();
     let report = proxy.state().borrow().report.clone();
-    let report =
-        Some(report).filter(|report| report.process_count > 0 || !report.errors.is_empty());
-    ProxyMetrics { report, process: proxy.metrics().await }
+    let is_in_use = report.process_count > 0 || !report.errors.is_empty();
+
+    ProxyMetrics { report: is_in_use.then_some(report), process: proxy.metrics().await }
 }
 
 fn count_by_state(containers: &[ContainerState]) -> BTreeMap<&'static str, u64> {

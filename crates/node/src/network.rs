@@ -40,6 +40,7 @@ impl NodeNetwork {
             args.helper_path(args.wireguard_path.as_ref(), WIREGUARD_BINARY, "--wireguard-path")?;
         let dns = args.helper_path(args.dns_path.as_ref(), DNS_BINARY, "--dns-path")?;
         let http_proxy = http_proxy_config(args, state_dir)?;
+
         let data_plane = Arc::new(DataPlane {
             net: OnceCell::new(),
             run_dir: args.run_dir.join("net"),
@@ -47,6 +48,7 @@ impl NodeNetwork {
             manage_firewall: args.network.iptables,
             state_dir: state_dir.clone(),
         });
+
         let shared = data_plane.clone();
         let open_net: NetOpener = Box::new(move || {
             let data_plane = shared.clone();
@@ -59,6 +61,7 @@ impl NodeNetwork {
                     .map_err(|error| format!("{error:#}").into())
             })
         });
+
         let config = SandboxesConfig {
             open_net,
             was_net_opened: data_plane.run_dir.exists(),
@@ -78,6 +81,7 @@ impl NodeNetwork {
     pub async fn open_for_member(&self, settings: &Settings) -> Result<NodeNet> {
         let address = settings.data_path_addr.parse().context("invalid data path address")?;
         self.data_plane.open(address, settings.data_path_port).await?;
+
         let net = self.sandboxes.net().await?;
         net.set_data_path(address, settings.data_path_port)
             .await
@@ -117,6 +121,7 @@ impl DataPlane {
             host_netns: None,
             manage_firewall: self.manage_firewall,
         };
+
         let net = self.net.get_or_try_init(|| NodeNet::open(config)).await;
         net.cloned().context("failed to initialize node networking")
     }
@@ -129,9 +134,12 @@ pub async fn reset_data_path(net: &NodeNet) -> Result<(), NetError> {
 
 fn http_proxy_config(args: &Args, state_dir: &StateDir) -> Result<HttpProxyConfig> {
     let binary = args.helper_path(args.proxy_path.as_ref(), http_proxy::PROGRAM, "--proxy-path")?;
-    let (command, socket_dir) = (helper_command(args, binary), args.run_dir.join("proxy"));
+    let process = ProcessConfig {
+        command: helper_command(args, binary),
+        socket_dir: args.run_dir.join("proxy"),
+    };
     let log_dir = state_dir.agent_dir().join("http-logs");
-    Ok(HttpProxyConfig { process: ProcessConfig { command, socket_dir }, log_dir })
+    Ok(HttpProxyConfig { process, log_dir })
 }
 
 /// Builds the command line for a helper process with the daemon's log level and format.

@@ -65,6 +65,7 @@ impl NodeControl for NodeService {
             hostname: host.args.node_name(),
             ..InfoResponse::default()
         };
+
         if let Some(locked) = self.membership.locked_state() {
             describe_locked(&mut info, locked);
         } else if let Some(member) = self.membership.member().await {
@@ -73,14 +74,17 @@ impl NodeControl for NodeService {
             info.set_state(LocalState::Error);
             info.error = STOPPING.into();
         }
+
         Ok(Response::new(info))
     }
 
     async fn init(&self, request: Request<InitRequest>) -> Result<Response<InitResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
         self.ensure_host_is_running()?;
+
         // Spawn a task so that a client disconnect cannot leave a partially initialized cluster.
-        let (membership, request) = (self.membership.clone(), request.into_inner());
+        let membership = self.membership.clone();
+        let request = request.into_inner();
         let task = tokio::spawn(async move { membership.init(request).await });
         let node_id = task.await.map_err(task_join_error)??;
         Ok(Response::new(InitResponse { node_id }))
@@ -89,7 +93,9 @@ impl NodeControl for NodeService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
         self.ensure_host_is_running()?;
-        let (membership, request) = (self.membership.clone(), request.into_inner());
+
+        let membership = self.membership.clone();
+        let request = request.into_inner();
         let task = tokio::spawn(async move { membership.join(request).await });
         let (node_id, role) = task.await.map_err(task_join_error)??;
         Ok(Response::new(JoinResponse { node_id, role: role.into() }))
@@ -99,7 +105,8 @@ impl NodeControl for NodeService {
         &self,
         request: Request<LeaveRequest>,
     ) -> Result<Response<LeaveResponse>, Status> {
-        let (membership, force) = (self.membership.clone(), request.into_inner().force);
+        let membership = self.membership.clone();
+        let force = request.into_inner().force;
         let task = tokio::spawn(async move { membership.leave(force).await });
         let warning = task.await.map_err(task_join_error)??;
         Ok(Response::new(LeaveResponse { warning }))
@@ -111,7 +118,9 @@ impl NodeControl for NodeService {
     ) -> Result<Response<UnlockResponse>, Status> {
         audit::set_object(&request, |_| self.audit_object_name());
         self.ensure_host_is_running()?;
-        let (membership, key) = (self.membership.clone(), request.into_inner().key);
+
+        let membership = self.membership.clone();
+        let key = request.into_inner().key;
         let task = tokio::spawn(async move { membership.unlock(&key).await });
         task.await.map_err(task_join_error)??;
         Ok(Response::new(UnlockResponse {}))
@@ -132,10 +141,11 @@ impl NodeControl for NodeService {
         let dir = self.membership.host.state_dir.snapshot_dir();
         let listing =
             tokio::task::spawn_blocking(move || swarm_manager::snapshot::schedule::list(&dir));
-        let snapshots = listing.await.map_err(task_join_error)?;
-        let snapshots =
-            snapshots.map_err(|e| Status::internal(format!("failed to list snapshots: {e}")))?;
-        Ok(Response::new(ListSnapshotsResponse { snapshots }))
+
+        match listing.await.map_err(task_join_error)? {
+            Ok(snapshots) => Ok(Response::new(ListSnapshotsResponse { snapshots })),
+            Err(error) => Err(Status::internal(format!("failed to list snapshots: {error}"))),
+        }
     }
 
     async fn diagnose(
@@ -146,12 +156,14 @@ impl NodeControl for NodeService {
             Ok(member) => return Ok(Response::new(member.doctor().diagnose_cluster().await)),
             Err(status) => status,
         };
+
         // Standalone containers also run on a host that is not in a cluster.
         let report = check_host(self.membership.host.clone(), Depth::ChecksAndProbes).await;
         let problems = report.problems;
         if problems.is_empty() {
             return Err(not_a_member);
         }
+
         let skipped_checks = vec![format!("cluster checks: {}", not_a_member.message())];
         Ok(Response::new(DiagnoseResponse { problems, skipped_checks, ..Default::default() }))
     }
@@ -168,6 +180,7 @@ impl NodeControl for NodeService {
             );
             return Err(Status::invalid_argument(message));
         }
+
         let addrs: Vec<String> = addrs.iter().map(|addr| with_default_port(addr)).collect();
         let results = self.member().await?.probe_managers(&addrs).await;
         let requested = results.into_iter().filter(|result| addrs.contains(&result.target.addr));
@@ -188,12 +201,16 @@ fn describe_locked(info: &mut InfoResponse, locked: LockedState) {
 }
 
 async fn describe_member(info: &mut InfoResponse, member: &Member) {
-    let (identity, settings) = (member.identity(), member.settings().await);
+    let identity = member.identity();
+    let settings = member.settings().await;
     let manager = member.manager().await;
     let session = member.session().borrow().clone();
+
     let is_connected = session.message.is_some();
     info.set_state(if is_connected { LocalState::InCluster } else { LocalState::Joining });
-    if let Some(manager) = manager.as_ref().filter(|manager| !manager.is_ready()) {
+    if let Some(manager) = &manager
+        && !manager.is_ready()
+    {
         info.error = manager.not_ready_reason();
     } else if !is_connected {
         let addrs = settings.managers.join(", ");
@@ -202,14 +219,17 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
              specify one with 'swarmctl cluster set-managers ADDRESS'"
         );
     }
+
     if let Some(reason) = session.removal_reason {
         info.set_state(LocalState::Error);
         info.error = format!("{reason}: run 'swarmctl leave' before joining again");
     }
+
     info.node_id.clone_from(&identity.node_id);
     info.cluster_id.clone_from(&identity.cluster_id);
     info.set_role(identity.role);
     info.addr = settings.advertise_addr;
+
     info.managers = match &manager {
         Some(manager) if !manager.managers().is_empty() => {
             manager.managers().into_iter().map(|(_, addr)| addr).collect()
@@ -217,11 +237,14 @@ async fn describe_member(info: &mut InfoResponse, member: &Member) {
         _ => settings.managers,
     };
     if let Some(message) = session.message {
-        let to_address =
-            |m: &ManagerPeer| ManagerAddress { node_id: m.node_id.clone(), addr: m.addr.clone() };
-        info.remote_managers = message.managers.iter().map(to_address).collect();
+        info.remote_managers = message.managers.iter().map(to_manager_address).collect();
     }
+
     info.control_available = manager.is_some_and(|manager| manager.is_ready());
+}
+
+fn to_manager_address(peer: &ManagerPeer) -> ManagerAddress {
+    ManagerAddress { node_id: peer.node_id.clone(), addr: peer.addr.clone() }
 }
 
 fn to_probe_result(result: AnnounceResult) -> ManagerProbeResult {

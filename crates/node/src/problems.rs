@@ -16,6 +16,7 @@ use swarm_standalone::problems::FailedStarts;
 use crate::config::problems::ConfigFile;
 use crate::host::Host;
 
+/// Returns the checks of the host's components.
 pub fn host_checks() -> Checks<Arc<Host>> {
     let mut checks = Checks::default();
     checks.add(Component { check: FailedStarts, select: |host| host.containers.get().cloned() });
@@ -33,6 +34,7 @@ pub fn node_kinds() -> Vec<(Kind, Depth)> {
     [host_checks().kinds(), swarm_agent::doctor::checks().kinds()].concat()
 }
 
+/// Runs the checks of the host's components.
 pub async fn check_host(host: Arc<Host>, depth: Depth) -> Report {
     host.checks.run(&host, unix_nanos(SystemTime::now()), depth).await
 }

@@ -38,8 +38,12 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
     fs::create_dir_all(state_dir)?;
     let path = state_dir.join(LOCK_FILE);
-    let file = File::options().create(true).append(true).open(&path);
-    let file = file.with_context(|| format!("failed to open {}", path.display()))?;
+    let file = File::options()
+        .create(true)
+        .append(true)
+        .open(&path)
+        .with_context(|| format!("failed to open {}", path.display()))?;
+
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match file.try_lock() {
@@ -60,22 +64,28 @@ pub fn lock_state_dir(state_dir: &Path) -> Result<File> {
 /// Runs `swarmd recover`.
 pub fn run(args: &Args, options: &RecoverArgs) -> Result<()> {
     let _lock = lock_state_dir(&args.state_dir)?;
+
     let local_state = StateDir::new(&args.state_dir);
     let recovered = source::read(args, &local_state, options)?;
+
     let settings = recovery_settings(args, &recovered)?;
     let subject = read_subject(&local_state)?;
     let manager = new_manager(args, &recovered, subject.as_ref(), &settings);
+
     let now = SystemTime::now();
     let text = report::format_plan(&recovered, &manager, &local_state, options, now);
     io::stdout().write_all(text.as_bytes())?;
     if options.dry_run {
         return Ok(());
     }
+
     if !options.yes && !prompt::confirm("Recover the cluster on this node?")? {
         bail!("recovery canceled; no changes were applied");
     }
-    let existing = subject.filter(|subject| subject.node_id == manager.node_id);
-    install_state(&local_state, &recovered, &manager, &settings, existing.is_some(), now)?;
+
+    let is_same_node = subject.is_some_and(|subject| subject.node_id == manager.node_id);
+    install_state(&local_state, &recovered, &manager, &settings, is_same_node, now)?;
+
     writeln!(
         io::stdout(),
         "\nCluster recovered. Start swarmd on this node; it is now the only manager."
@@ -121,29 +131,35 @@ fn new_manager(
     subject: Option<&CertificateSubject>,
     settings: &Settings,
 ) -> NewManager {
-    let local_id = subject
-        .filter(|subject| subject.cluster_id == recovered.cluster_id())
-        .map(|subject| subject.node_id.clone());
-    let is_member = |id: &String| recovered.contains_node(id);
-    let node_id =
-        local_id.filter(is_member).or_else(|| recovered.node_id.clone().filter(is_member));
-    let node_id = node_id.unwrap_or_else(id::random_id);
+    let node_id = if let Some(local) = subject
+        && local.cluster_id == recovered.cluster_id()
+        && recovered.contains_node(&local.node_id)
+    {
+        local.node_id.clone()
+    } else if let Some(owner) = &recovered.node_id
+        && recovered.contains_node(owner)
+    {
+        owner.clone()
+    } else {
+        id::random_id()
+    };
+
     NewManager { node_id, hostname: args.node_name(), addr: settings.advertise_addr.clone() }
 }
 
 fn recovery_settings(args: &Args, recovered: &RecoveredState) -> Result<Settings> {
     let interfaces = interface_addrs();
     let listen = address::parse(&args.listen_addr, &interfaces)?;
-    let advertise_addr = args.advertise_addr.as_deref();
-    let advertise_addr = advertise_addr.context(
-        "--advertise-addr is required: specify the address at which other nodes can reach \
-             this node",
+    let advertise_addr = args.advertise_addr.as_deref().context(
+        "--advertise-addr is required: specify the address at which other nodes can reach this \
+         node",
     )?;
     let advertise = address::advertise_addr(Some(advertise_addr), listen, &interfaces)?;
     let data_path = match &args.data_path_addr {
         Some(text) => address::parse(text, &interfaces)?.ip(),
         None => advertise.ip(),
     };
+
     let port = u16::try_from(recovered.data_path_port()).ok().filter(|port| *port > 0);
     Ok(Settings {
         listen_addr: listen.to_string(),
@@ -169,14 +185,17 @@ fn install_state(
     let staging = StateDir::from_cluster_dir(cluster_dir_sibling(local_state.root(), "new"));
     // Remove leftovers from an interrupted attempt.
     staging.wipe()?;
+
     let data_keys = staging.load_or_create_data_keys()?;
     let identity = restore(recovered, manager, &staging.raft_dir(), &data_keys, now)?;
     if is_same_node {
         // Keep the agent state so that local containers keep running.
         copy_tree(&local_state.agent_dir(), &staging.agent_dir())?;
     }
+
     staging.save_settings(settings)?;
     staging.save_identity(&identity)?;
+
     if local_state.root().exists() {
         let backup = backup_path(local_state.root(), now)?;
         swarm_disk::rename(local_state.root(), &backup)?;
@@ -193,8 +212,8 @@ fn cluster_dir_sibling(path: &Path, suffix: &str) -> PathBuf {
 /// Returns a timestamped backup path next to `path`. Fails if the backup path already exists.
 fn backup_path(path: &Path, now: SystemTime) -> Result<PathBuf> {
     let seconds = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
-    let name =
-        path.file_name().context("path has no directory name")?.to_string_lossy().into_owned();
+    let name = path.file_name().context("path has no directory name")?.to_string_lossy();
+
     let path = path.with_file_name(format!("{name}.before-{seconds}"));
     ensure!(!path.exists(), "{} already exists: try again", path.display());
     Ok(path)
@@ -205,10 +224,12 @@ fn copy_tree(from: &Path, to: &Path) -> Result<()> {
     if !from.exists() {
         return Ok(());
     }
+
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from).with_context(|| format!("failed to read {}", from.display()))? {
         let entry = entry?;
-        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let target = to.join(entry.file_name());
         if kind.is_dir() {
             copy_tree(&entry.path(), &target)?;
         } else if kind.is_file() {

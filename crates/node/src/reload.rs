@@ -9,7 +9,8 @@ use crate::host::Host;
 
 /// Reloads the configuration for each signal until the daemon stops. A panic is fatal for the daemon.
 pub fn spawn(host: &Arc<Host>, mut hangups: Signal, api: Api) {
-    let (config, engine) = (host.config.clone(), host.engine.clone());
+    let config = host.config.clone();
+    let engine = host.engine.clone();
     let reloads = tokio::spawn(host.cancel.clone().run_until_cancelled_owned(async move {
         while hangups.recv().await.is_some() {
             if config.reload(engine.images()).await {
@@ -17,6 +18,7 @@ pub fn spawn(host: &Arc<Host>, mut hangups: Signal, api: Api) {
             }
         }
     }));
+
     let fatal = host.fatal_error.clone();
     tokio::spawn(async move {
         if let Err(error) = reloads.await {

@@ -31,11 +31,16 @@ use crate::server::router::Router;
 /// Delay after a failed `accept`, because an immediate retry would fail again, for example if file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// Error returned for a `--host` that is not a Unix socket with an absolute path.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid host \"{0}\": expected unix:///PATH")]
+pub struct InvalidHost(String);
+
 /// Parses a `unix:///path` host and returns the socket path.
-pub fn socket_path(host: &str) -> Result<PathBuf, String> {
+pub fn socket_path(host: &str) -> Result<PathBuf, InvalidHost> {
     match host.strip_prefix("unix://") {
         Some(path) if path.starts_with('/') => Ok(PathBuf::from(path)),
-        _ => Err(format!("invalid host \"{host}\": expected unix:///PATH")),
+        _ => Err(InvalidHost(host.to_owned())),
     }
 }
 
@@ -44,6 +49,7 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
     if let Some(dir) = path.parent() {
         std::fs::create_dir_all(dir)?;
     }
+
     if tokio::net::UnixStream::connect(path).await.is_ok() {
         let message = format!("another daemon is listening on {}", path.display());
         return Err(io::Error::new(io::ErrorKind::AddrInUse, message));
@@ -52,6 +58,7 @@ pub async fn bind_local(path: &Path) -> io::Result<UnixListener> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
     Ok(listener)
@@ -88,7 +95,9 @@ pub async fn serve_local(
                 continue;
             }
         };
-        let (account, router) = (budgets.account(peer.caller(Tier::Admin)), router.clone());
+
+        let account = budgets.account(peer.caller(Tier::Admin));
+        let router = router.clone();
         let http2 =
             Http2Server { account: account.clone(), keepalive: None, cancel: cancel.clone() };
         connections.spawn(http2.serve(stream, move |mut request| {
@@ -96,6 +105,7 @@ pub async fn serve_local(
             grpc::call(account.clone(), router.clone(), request)
         }));
     }
+
     drop(listener);
     connections.close();
     connections.wait().await;

@@ -32,6 +32,7 @@ pub fn extend_timeout(duration: Duration) {
 pub async fn run_watchdog(engine: Engine) {
     let Some(timeout) = sd_notify::watchdog_enabled() else { return };
     loop {
+        // This call blocks forever if the container table is deadlocked.
         drop(engine.list_plugin_containers());
         notify(&[NotifyState::Watchdog]);
         sleep(timeout / PINGS_PER_TIMEOUT).await;

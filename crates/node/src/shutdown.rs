@@ -39,8 +39,13 @@ pub struct Shutdown {
 
 impl Shutdown {
     pub fn new(engine: Engine, containers: Containers, plugins: Plugins) -> Self {
-        let (started, finished) = (Arc::new(std::sync::Once::new()), CancellationToken::new());
-        Self { engine, containers, plugins, started, finished }
+        Self {
+            engine,
+            containers,
+            plugins,
+            started: Arc::new(std::sync::Once::new()),
+            finished: CancellationToken::new(),
+        }
     }
 
     /// Starts the shutdown unless it has already started, and returns its progress. `member` is `None` if the agent is not
@@ -49,17 +54,22 @@ impl Shutdown {
         self.started.call_once(|| {
             tokio::spawn(self.clone().run(member));
         });
+
+        // The state is `None` after the final report, which ends the stream.
         let reports = stream::unfold(Some(self.clone()), |shutdown| async move {
             let shutdown: Self = shutdown?;
-            let finished = timeout(PROGRESS_INTERVAL, shutdown.finished.cancelled()).await.is_ok();
-            let count = shutdown.running().len() + shutdown.running_plugin_count();
-            let running_containers = u32::try_from(count).unwrap_or(u32::MAX);
-            Some((
-                ShutdownProgress { running_containers, finished },
-                (!finished).then_some(shutdown),
-            ))
+            let progress = shutdown.next_progress().await;
+            let next = if progress.finished { None } else { Some(shutdown) };
+            Some((progress, next))
         });
         reports.boxed()
+    }
+
+    /// Returns the progress after [`PROGRESS_INTERVAL`], or as soon as the shutdown has finished.
+    async fn next_progress(&self) -> ShutdownProgress {
+        let finished = timeout(PROGRESS_INTERVAL, self.finished.cancelled()).await.is_ok();
+        let count = self.running().len() + self.running_plugin_count();
+        ShutdownProgress { running_containers: u32::try_from(count).unwrap_or(u32::MAX), finished }
     }
 
     /// Returns whether the shutdown has started.
@@ -71,6 +81,7 @@ impl Shutdown {
         let _finished = self.finished.clone().drop_guard();
         tracing::info!("the host is shutting down; stopping all containers");
         self.containers.begin_host_shutdown();
+
         let stop = async {
             let agent = match &member {
                 Some(member) => Some(leave_service(member).await),
@@ -84,10 +95,14 @@ impl Shutdown {
         };
         if timeout(STOP_TIMEOUT, stop).await.is_err() {
             tracing::warn!(timeout = ?STOP_TIMEOUT, "timed out; killing the remaining containers");
-            let kills = self.running().into_iter().map(|c| self.stop(c.id, Some(Duration::ZERO)));
-            let kills: Vec<_> = kills.collect();
+            let kills: Vec<_> = self
+                .running()
+                .into_iter()
+                .map(|container| self.stop(container.id, Some(Duration::ZERO)))
+                .collect();
             let _ = timeout(CLEANUP_TIMEOUT, join_all(kills)).await;
         }
+
         if timeout(CLEANUP_TIMEOUT, self.plugins.stop_all()).await.is_err() {
             tracing::warn!(timeout = ?CLEANUP_TIMEOUT, "timed out stopping plugins");
         }
@@ -100,9 +115,11 @@ impl Shutdown {
         if let Some(agent) = agent {
             agent.begin(tasks.iter().filter_map(task_id).collect());
         }
+
         task_graph(&tasks).stop_in_order(|id| self.stop_task(agent, id)).await;
         // A task may have started just before the shutdown began.
         task_graph(&self.running_tasks()).stop_in_order(|id| self.stop_task(agent, id)).await;
+
         if let Some(agent) = agent {
             let ids: Vec<String> = tasks.iter().filter_map(task_id).collect();
             let reports: Vec<_> = ids.iter().map(|id| agent.wait_reported(id)).collect();
@@ -115,6 +132,7 @@ impl Shutdown {
         if let (Some(agent), Some(task_id)) = (agent, task_id(&container)) {
             agent.stop_task(&task_id).await;
         }
+
         // Has no effect if the agent has stopped the container.
         self.stop(container_id, None).await;
     }
@@ -128,7 +146,11 @@ impl Shutdown {
 
     /// Returns the running tasks and standalone containers.
     fn running(&self) -> Vec<ContainerState> {
-        self.engine.list().into_iter().filter(|c| c.phase == Phase::Running).collect()
+        self.engine
+            .list()
+            .into_iter()
+            .filter(|container| container.phase == Phase::Running)
+            .collect()
     }
 
     fn running_tasks(&self) -> Vec<ContainerState> {
@@ -136,7 +158,8 @@ impl Shutdown {
     }
 
     fn running_plugin_count(&self) -> usize {
-        self.engine.list_plugin_containers().iter().filter(|c| c.phase == Phase::Running).count()
+        let plugins = self.engine.list_plugin_containers();
+        plugins.iter().filter(|container| container.phase == Phase::Running).count()
     }
 }
 
@@ -146,6 +169,7 @@ async fn leave_service(member: &Member) -> HostShutdown {
     if let Some(manager) = member.manager().await {
         manager.hand_over_leadership().await;
     }
+
     let agent = member.agent().host_shutdown();
     agent.announce().await;
     agent

@@ -27,20 +27,24 @@ impl Sops for SopsProcess {
         files: Vec<EncryptedFile>,
     ) -> BoxFuture<'_, Result<Vec<Vec<u8>>, SopsError>> {
         Box::pin(async move {
-            let convert = |EncryptedFile { text, source }| sops::EncryptedFile {
-                name: source.file_name,
-                text,
-                extract: source.extract,
-            };
-            let request =
-                DecryptRequest { private_keys, files: files.into_iter().map(convert).collect() };
+            let files = files.into_iter().map(to_helper_file).collect();
+            let request = DecryptRequest { private_keys, files };
+
             let response = self.0.call::<DecryptResponse>(sops::DECRYPT_SUBCOMMAND, &request).await;
-            response.map_err(process_error)?.map_err(|FileError { index, line, mut message }| {
-                truncate_middle(&mut message, MAX_MESSAGE_BYTES);
-                SopsError::File { index, line, message: escape_single_line(&message).to_string() }
-            })
+            response.map_err(process_error)?.map_err(file_error)
         })
     }
+}
+
+fn to_helper_file(file: EncryptedFile) -> sops::EncryptedFile {
+    let EncryptedFile { text, source } = file;
+    sops::EncryptedFile { name: source.file_name, text, extract: source.extract }
+}
+
+fn file_error(error: FileError) -> SopsError {
+    let FileError { index, line, mut message } = error;
+    truncate_middle(&mut message, MAX_MESSAGE_BYTES);
+    SopsError::File { index, line, message: escape_single_line(&message).to_string() }
 }
 
 fn process_error(error: SourceError) -> SopsError {

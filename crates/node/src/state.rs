@@ -122,8 +122,10 @@ impl StateDir {
     /// Returns the snapshot recovery key last received from the managers.
     pub fn recovery_key(&self) -> Result<Option<RecoveryKey>, VaultError> {
         let Some(bytes) = self.vault.read(RECOVERY_KEY_FILE)? else { return Ok(None) };
-        let corrupt = || VaultError::Corrupt(format!("{RECOVERY_KEY_FILE} is corrupt"));
-        RecoveryKey::from_slice(&bytes).map(Some).ok_or_else(corrupt)
+        match RecoveryKey::from_slice(&bytes) {
+            Some(key) => Ok(Some(key)),
+            None => Err(VaultError::Corrupt(format!("{RECOVERY_KEY_FILE} is corrupt"))),
+        }
     }
 
     /// Saves the snapshot recovery key.
@@ -136,6 +138,7 @@ impl StateDir {
             Err(error) => return Err(error),
             Ok(_) => {}
         }
+
         self.vault.write(RECOVERY_KEY_FILE, key.bytes())
     }
 
@@ -144,6 +147,7 @@ impl StateDir {
         remove_tree(&self.raft_dir())?;
         remove_tree(&self.snapshot_dir())?;
         remove_tree(&self.scanner_dir())?;
+
         self.vault.remove(data_keys::FILE)?;
         self.vault.remove(RECOVERY_KEY_FILE)?;
         self.vault.set_autolock(self.vault.version()?, None)
@@ -157,6 +161,7 @@ impl StateDir {
         for name in [data_keys::FILE, settings::FILE, settings::BACKUP_FILE] {
             remove_file(&self.root.join(name))?;
         }
+
         remove_tree(&self.root)?;
         self.vault.clear_keys();
         Ok(())

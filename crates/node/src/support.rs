@@ -23,11 +23,13 @@ const TIMEOUT: Duration = Duration::from_secs(45);
 /// Returns the callback that serves the `/support-bundle` endpoints, one request at a time.
 pub fn collector(membership: &Arc<Membership>) -> SupportCollector {
     // The host owns the callback, so a strong reference would form a cycle.
-    let (membership, lock) = (Arc::downgrade(membership), Arc::new(Mutex::new(())));
+    let membership = Arc::downgrade(membership);
+    let lock = Arc::new(Mutex::new(()));
+
     Box::new(move |section| {
-        let (membership, lock) = (membership.clone(), lock.clone());
+        let collection = collect(membership.clone(), lock.clone(), section);
         Box::pin(async move {
-            match timeout(TIMEOUT, collect(membership, lock, section)).await {
+            match timeout(TIMEOUT, collection).await {
                 Ok(result) => result.map_err(|error| SupportError::Component(error.into())),
                 Err(_) => Err(SupportError::TimedOut(TIMEOUT)),
             }
@@ -87,10 +89,13 @@ fn sources(host: &Host, member: Option<&Member>, manager: Option<&Manager>) -> S
 
 /// Describes this manager's view of the Raft group. The term and the log indexes are in the metrics.
 fn raft_status(manager: &Manager) -> String {
-    let describe = |(id, address): (String, String)| format!("{id} at {address}");
-    let leader = manager.leader().map(describe);
-    let leader = leader.unwrap_or_else(|| format!("none ({})", manager.not_ready_reason()));
-    let members = manager.managers().into_iter().map(|m| format!("member: {}", describe(m)));
-    let lines: Vec<String> = std::iter::once(format!("leader: {leader}")).chain(members).collect();
-    lines.join("\n") + "\n"
+    let mut text = match manager.leader() {
+        Some((id, address)) => format!("leader: {id} at {address}\n"),
+        None => format!("leader: none ({})\n", manager.not_ready_reason()),
+    };
+
+    for (id, address) in manager.managers() {
+        text += &format!("member: {id} at {address}\n");
+    }
+    text
 }

@@ -43,20 +43,28 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Serves the web UI and `webhooks` on `--ui-addr`, if specified, until the host is canceled. RPCs are sent to `router`.
 pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()> {
     let Some(port) = &host.args.ui_addr else { return Ok(()) };
-    let listener = TcpListener::bind(port.address).await;
-    let listener = listener.with_context(|| format!("--ui-addr {}", port.address))?;
+    let listener = TcpListener::bind(port.address)
+        .await
+        .with_context(|| format!("--ui-addr {}", port.address))?;
+
     let tls = watch::Sender::new(None);
     let tls_rx = tls.subscribe();
-    let (extra_names, session) = (port.names.clone(), host.session.subscribe());
-    let renewer = CertificateRenewer { extra_names, session, tls };
+    let renewer = CertificateRenewer {
+        extra_names: port.names.clone(),
+        session: host.session.subscribe(),
+        tls,
+    };
+
     let local_service = router.clone().map_request(|mut request: Request<Body>| {
         request.extensions_mut().insert(Caller::Local);
         request
     });
     let local_client = Client::in_process(local_service);
+
     let service = Mutex::new(ClientService { router, session: host.session.subscribe() });
     let authenticator =
         ClientAuthenticator { service, session: host.session.subscribe(), tls: tls_rx.clone() };
+
     // The server spawns its page rendering tasks on the current runtime, so enter the runtime for browsers.
     let runtime_guard = host.budgets.runtime(Tier::Browser.pool()).enter();
     let server = Server::new(ServerConfig {
@@ -66,6 +74,7 @@ pub async fn serve(host: &Host, router: Router, webhooks: Webhooks) -> Result<()
         authenticator: Some(Arc::new(authenticator)),
     });
     drop(runtime_guard);
+
     let accept_loop = accept_connections(listener, tls_rx, server, webhooks, host.budgets.clone());
     let serving = async { tokio::join!(renewer.run(), accept_loop) };
     let cancel = host.cancel.clone();
@@ -83,6 +92,7 @@ async fn accept_connections(
 ) {
     let limit =
         budgets.connection_limit("anonymous-http", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS);
+
     loop {
         let (tcp, remote) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -92,15 +102,17 @@ async fn accept_connections(
                 continue;
             }
         };
-        let (Some(tls), Some(permit)) =
-            (tls.borrow().clone(), limit.acquire(address_key(remote.ip())))
-        else {
-            continue;
-        };
-        let (server, evicted) = (server.clone(), permit.activity.evicted.clone());
+
+        let tls = tls.borrow().clone();
+        let Some(permit) = limit.acquire(address_key(remote.ip())) else { continue };
+        let Some(tls) = tls else { continue };
+
+        let server = server.clone();
+        let evicted = permit.activity.evicted.clone();
         let account =
             budgets.account(swarm_budget::Caller::from_address(Tier::AnonymousHttp, remote.ip()));
         let hooks = webhooks.routes(address_key(remote.ip()));
+
         let connection = account.run(async move {
             if let Ok(Ok(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake(&tls, tcp)).await {
                 // A connection is not evicted while a logged-in user has a request on it, including an event stream.
@@ -140,16 +152,18 @@ impl Authenticator for ClientAuthenticator {
         let message = proof.message.as_bytes();
         let digest = verify_signature(&proof.certificate, message, &proof.signature);
         let digest = digest.map_err(|error| AuthenticationError::InvalidProof(error.into()))?;
+
         let session = self.session.clone();
         let client = find_client(&session.borrow(), &digest);
         let client = client.ok_or(AuthenticationError::UnknownClient)?;
+
         let info = ClientInfo { cert_digest: digest.clone(), remote_addr };
         let service = self.service.lock().clone().map_request(move |mut request: Request<Body>| {
             request.extensions_mut().insert(info.clone());
             request
         });
-        let service = Client::in_process(service);
-        let connection = service.into();
+
+        let connection = Client::in_process(service).into();
         Ok(User::for_client(client, connection)
             .with_revocation(move || find_client(&session.borrow(), &digest).is_none()))
     }
@@ -159,5 +173,6 @@ impl Authenticator for ClientAuthenticator {
 fn find_client(session: &SessionState, digest: &str) -> Option<ApiClient> {
     let client = session.find_api_client(|client| client.digest == digest)?;
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
-    (time::unix_nanos(SystemTime::now()) < expires_at).then(|| client.clone())
+    let has_expired = time::unix_nanos(SystemTime::now()) >= expires_at;
+    if has_expired { None } else { Some(client.clone()) }
 }

@@ -1,22 +1,35 @@
 //! `swarmd --validate`: checks a loaded configuration against this host, without side effects.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use crate::config::Config;
 use crate::{address, metrics};
 
+/// Error returned for a path in the configuration that the daemon could not use.
+#[derive(Debug, thiserror::Error)]
+enum PathError {
+    #[error("{} is not a directory", .0.display())]
+    NotDirectory(PathBuf),
+    #[error("{} is not an executable file", .0.display())]
+    NotExecutable(PathBuf),
+    #[error("{}: {source}", path.display())]
+    Inspect { path: PathBuf, source: io::Error },
+    #[error("failed to read {}: {source}", path.display())]
+    Read { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Token(anyhow::Error),
+}
+
 /// Checks the files and interfaces that the configuration names, and prints the result.
 pub fn run(config: &Config) -> Result<()> {
     let args = &config.args;
-    let check = |key: &str, result: Result<(), String>| {
-        result.map_err(|reason| config.invalid(key, reason))
-    };
-    check("state-dir", check_directory(&args.state_dir))?;
-    check("run-dir", check_directory(&args.run_dir))?;
+    config.check("state-dir", check_directory(&args.state_dir))?;
+    config.check("run-dir", check_directory(&args.run_dir))?;
+
     let programs = [
         ("shim-path", &args.shim_path),
         ("wireguard-path", &args.wireguard_path),
@@ -27,15 +40,19 @@ pub fn run(config: &Config) -> Result<()> {
         ("stack-path", &args.stack_path),
     ];
     for (key, path) in programs {
-        check(key, path.as_deref().map_or(Ok(()), check_executable))?;
+        if let Some(path) = path {
+            config.check(key, check_executable(path))?;
+        }
     }
+
     let interfaces = address::interface_addrs();
     for (key, text) in args.addresses() {
-        check(key, address::parse(text, &interfaces).map(drop).map_err(|e| e.to_string()))?;
+        config.check(key, address::parse(text, &interfaces))?;
     }
     if let Some(file) = &args.metrics_token_file {
-        check("metrics-token-file", check_token(file))?;
+        config.check("metrics-token-file", check_token(file))?;
     }
+
     for key in &config.overridden {
         eprintln!("warning: a flag or an environment variable overrides the key {key}");
     }
@@ -47,30 +64,30 @@ pub fn run(config: &Config) -> Result<()> {
 }
 
 /// Accepts a path that is a directory or that the daemon can create.
-fn check_directory(path: &Path) -> Result<(), String> {
-    let is_other = match path.metadata() {
+fn check_directory(path: &Path) -> Result<(), PathError> {
+    let is_obstructed = match path.metadata() {
         Ok(metadata) => !metadata.is_dir(),
         Err(error) => error.kind() == ErrorKind::NotADirectory,
     };
-    if is_other { Err(format!("{} is not a directory", path.display())) } else { Ok(()) }
+    if is_obstructed { Err(PathError::NotDirectory(path.to_owned())) } else { Ok(()) }
 }
 
-fn check_executable(path: &Path) -> Result<(), String> {
+fn check_executable(path: &Path) -> Result<(), PathError> {
     match path.metadata() {
         Ok(metadata) if metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 => Ok(()),
-        Ok(_) => Err(format!("{} is not an executable file", path.display())),
+        Ok(_) => Err(PathError::NotExecutable(path.to_owned())),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        Err(error) => Err(format!("{}: {error}", path.display())),
+        Err(source) => Err(PathError::Inspect { path: path.to_owned(), source }),
     }
 }
 
-fn check_token(file: &Path) -> Result<(), String> {
+fn check_token(file: &Path) -> Result<(), PathError> {
     match std::fs::read_to_string(file) {
-        Ok(token) => metrics::check_token(token.trim(), file).map_err(|error| error.to_string()),
+        Ok(token) => metrics::check_token(token.trim(), file).map_err(PathError::Token),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             eprintln!("warning: {} was not checked: {error}", file.display());
             Ok(())
         }
-        Err(error) => Err(format!("failed to read {}: {error}", file.display())),
+        Err(source) => Err(PathError::Read { path: file.to_owned(), source }),
     }
 }

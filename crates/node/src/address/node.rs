@@ -19,17 +19,21 @@ impl NodeAddresses {
         request: &RequestedAddresses,
         interfaces: &[InterfaceAddr],
     ) -> Result<Self, AddressError> {
-        let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let listen = address::parse(&request.listen, interfaces)?;
-        let advertise =
-            address::advertise_addr(non_empty(&request.advertise).as_deref(), listen, interfaces)?;
-        let data_path = match non_empty(&request.data_path) {
-            Some(text) => match address::parse(&text, interfaces)?.ip() {
-                ip if ip.is_unspecified() => return Err(AddressError::InvalidDataPath(text)),
-                ip => ip,
-            },
-            None => advertise.ip(),
+
+        let explicit = Some(request.advertise.as_str()).filter(|text| !text.is_empty());
+        let advertise = address::advertise_addr(explicit, listen, interfaces)?;
+
+        let data_path = if request.data_path.is_empty() {
+            advertise.ip()
+        } else {
+            let ip = address::parse(&request.data_path, interfaces)?.ip();
+            if ip.is_unspecified() {
+                return Err(AddressError::InvalidDataPath(request.data_path.clone()));
+            }
+            ip
         };
+
         Ok(Self { listen, advertise, data_path })
     }
 
@@ -56,6 +60,7 @@ impl NodeAddresses {
         let previous = std::mem::replace(&mut settings.advertise_addr, self.advertise.to_string());
         settings.listen_addr = self.listen.to_string();
         settings.data_path_addr = self.data_path.to_string();
+
         for manager in &mut settings.managers {
             if *manager == previous {
                 manager.clone_from(&settings.advertise_addr);
@@ -75,6 +80,7 @@ pub fn refresh_settings(
     let mut settings = saved.clone();
     settings.requested = effective_request(saved, flags);
     settings.flags.clone_from(flags);
+
     match NodeAddresses::current(saved, flags, interfaces) {
         Ok(addresses) => addresses.write_to(&mut settings),
         Err(error) => {
@@ -89,20 +95,18 @@ pub fn refresh_settings(
 
 /// Combines the saved request with the flags that changed since the last daemon start.
 fn effective_request(saved: &Settings, flags: &RequestedAddresses) -> RequestedAddresses {
-    let choose = |flag: &str, previous_flag: &str, requested: &str| {
-        // Omitting a flag does not reset the saved value.
-        if flag.is_empty() || flag == previous_flag {
-            requested.to_owned()
-        } else {
-            flag.to_owned()
-        }
-    };
     let Settings { requested, flags: previous, .. } = saved;
     RequestedAddresses {
         listen: choose(&flags.listen, &previous.listen, &requested.listen),
         advertise: choose(&flags.advertise, &previous.advertise, &requested.advertise),
         data_path: choose(&flags.data_path, &previous.data_path, &requested.data_path),
     }
+}
+
+/// Returns `flag` if it has changed since the last daemon start, and otherwise `saved`. Omitting a
+/// flag does not reset the saved value.
+fn choose(flag: &str, previous_flag: &str, saved: &str) -> String {
+    if flag.is_empty() || flag == previous_flag { saved.to_owned() } else { flag.to_owned() }
 }
 
 /// Pins the previously detected address if no address is requested and the host still has it, so that adding an address
@@ -112,13 +116,13 @@ fn pin_detected_address(
     saved: &Settings,
     interfaces: &[InterfaceAddr],
 ) -> RequestedAddresses {
-    let last = saved.advertise_addr.parse::<SocketAddr>().ok();
-    let present = last.filter(|last| interfaces.iter().any(|(_, ip)| *ip == last.ip()));
-    let is_wildcard = address::parse(&request.listen, interfaces)
+    let listens_on_wildcard = address::parse(&request.listen, interfaces)
         .is_ok_and(|listen| listen.ip().is_unspecified());
-    if let Some(last) = present
-        && request.advertise.is_empty()
-        && is_wildcard
+    let is_autodetected = request.advertise.is_empty() && listens_on_wildcard;
+
+    if is_autodetected
+        && let Ok(last) = saved.advertise_addr.parse::<SocketAddr>()
+        && interfaces.iter().any(|(_, ip)| *ip == last.ip())
     {
         request.advertise = last.ip().to_string();
     }

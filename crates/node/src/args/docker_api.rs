@@ -4,11 +4,36 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use swarm_api::name;
+use swarm_api::name::{self, NameError};
 use swarm_docker_api::Access;
 
 /// Option that restricts a socket or port to read-only access.
 const READ_ONLY: &str = "read-only";
+
+/// Error returned for an invalid [`SocketArg`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SocketArgError {
+    #[error("invalid option \"{0}\": expected PATH or PATH,read-only")]
+    UnknownOption(String),
+    #[error("invalid path \"{0}\": expected an absolute path")]
+    RelativePath(String),
+}
+
+/// Error returned for an invalid [`PortArg`].
+#[derive(Debug, thiserror::Error)]
+pub enum PortArgError {
+    #[error("invalid address \"{0}\": expected ADDRESS:PORT, such as 0.0.0.0:2376")]
+    Address(String),
+    #[error("invalid option \"{0}\": expected read-only or name=NAME")]
+    UnknownOption(String),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(
+        "invalid option \"read-only\": expected name=NAME; web UI access is controlled by client \
+         roles"
+    )]
+    ReadOnlyUi,
+}
 
 /// Additional Docker API socket: `PATH` or `PATH,read-only`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,27 +43,26 @@ pub struct SocketArg {
 }
 
 impl FromStr for SocketArg {
-    type Err = String;
+    type Err = SocketArgError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (path, access) = match text.split_once(',') {
             None => (text, Access::Full),
             Some((path, READ_ONLY)) => (path, Access::ReadOnly),
-            Some((_, other)) => {
-                return Err(format!("invalid option \"{other}\": expected PATH or PATH,read-only"));
-            }
+            Some((_, option)) => return Err(SocketArgError::UnknownOption(option.to_owned())),
         };
-        if path.starts_with('/') {
-            Ok(Self { path: path.into(), access })
-        } else {
-            Err(format!("invalid path \"{path}\": expected an absolute path"))
+
+        if !path.starts_with('/') {
+            return Err(SocketArgError::RelativePath(path.to_owned()));
         }
+        Ok(Self { path: path.into(), access })
     }
 }
 
 /// Validates the syntax of a [`SocketArg`] and returns the text.
-pub fn check_socket(text: &str) -> Result<String, String> {
-    text.parse::<SocketArg>().map(|_| text.to_owned())
+pub fn check_socket(text: &str) -> Result<String, SocketArgError> {
+    text.parse::<SocketArg>()?;
+    Ok(text.to_owned())
 }
 
 /// Docker API TCP port: `ADDRESS:PORT[,read-only][,name=NAME]`.
@@ -58,13 +82,16 @@ impl PortArg {
         if self.access == Access::ReadOnly || ip.is_loopback() {
             return Vec::new();
         }
-        let primary = if ip.is_unspecified() {
-            advertise_host.to_owned()
+
+        let mut hosts: Vec<String> = self.names.iter().map(|name| bracket_ipv6(name)).collect();
+        if ip.is_unspecified() {
+            hosts.push(advertise_host.to_owned());
         } else {
-            bracket_ipv6(&ip.to_string())
-        };
-        let names = self.names.iter().map(|name| bracket_ipv6(name)).chain([primary]);
-        names.map(|name| format!("{name}:{}", self.address.port())).collect()
+            hosts.push(bracket_ipv6(&ip.to_string()));
+        }
+
+        let port = self.address.port();
+        hosts.iter().map(|host| format!("{host}:{port}")).collect()
     }
 }
 
@@ -74,46 +101,39 @@ fn bracket_ipv6(name: &str) -> String {
 }
 
 impl FromStr for PortArg {
-    type Err = String;
+    type Err = PortArgError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut options = text.split(',');
         let address = options.next().unwrap_or_default();
-        let address = address.parse().map_err(|_| {
-            format!("invalid address \"{address}\": expected ADDRESS:PORT, such as 0.0.0.0:2376")
-        })?;
-        let (mut access, mut names) = (Access::Full, Vec::new());
+        let address = address.parse().map_err(|_| PortArgError::Address(address.to_owned()))?;
+
+        let mut access = Access::Full;
+        let mut names = Vec::new();
         for option in options {
             match option.split_once('=') {
                 None if option == READ_ONLY => access = Access::ReadOnly,
                 Some(("name", name)) => names.push(parse_subject_alt_name(name)?),
-                _ => {
-                    return Err(format!(
-                        "invalid option \"{option}\": expected read-only or name=NAME"
-                    ));
-                }
+                _ => return Err(PortArgError::UnknownOption(option.to_owned())),
             }
         }
+
         Ok(Self { address, access, names })
     }
 }
 
 /// Parses the web UI address, which uses the same format but does not support `read-only`.
-pub fn parse_ui_addr(text: &str) -> Result<PortArg, String> {
+pub fn parse_ui_addr(text: &str) -> Result<PortArg, PortArgError> {
     let port: PortArg = text.parse()?;
     match port.access {
         Access::Full => Ok(port),
-        Access::ReadOnly => {
-            Err("invalid option \"read-only\": expected name=NAME; web UI access is controlled \
-                 by client roles"
-                .into())
-        }
+        Access::ReadOnly => Err(PortArgError::ReadOnlyUi),
     }
 }
 
-fn parse_subject_alt_name(text: &str) -> Result<String, String> {
+fn parse_subject_alt_name(text: &str) -> Result<String, NameError> {
     if text.parse::<IpAddr>().is_err() {
-        name::validate_container_hostname(text).map_err(|error| error.to_string())?;
+        name::validate_container_hostname(text)?;
     }
     Ok(text.to_owned())
 }

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::Ipv4Net;
 use swarm_overlay_net::MTU_RANGE;
-use swarm_sandbox::DnsOverrides;
 use swarm_sandbox::network::{AddressPool, BridgeOptions, NetworkDefaults};
+use swarm_sandbox::{DnsOverrides, SandboxError};
 
 /// Settings of the node-local networks.
 #[derive(Debug, clap::Args)]
@@ -63,23 +63,39 @@ impl NetworkArgs {
     }
 }
 
+/// Error returned for an invalid value of a network flag.
+#[derive(Debug, thiserror::Error)]
+enum NetworkArgError {
+    #[error("expected ASCII text without spaces, got {0:?}")]
+    ResolverWord(String),
+    #[error("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end())]
+    Mtu,
+    #[error("expected bridge=KEY=VALUE")]
+    OptionSyntax,
+    #[error(transparent)]
+    OptionValue(#[from] SandboxError),
+}
+
 /// Parses a field of resolv.conf(5).
-fn parse_resolver_word(text: &str) -> Result<String, String> {
+fn parse_resolver_word(text: &str) -> Result<String, NetworkArgError> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("expected ASCII text without spaces, got {text:?}"));
+        return Err(NetworkArgError::ResolverWord(text.to_owned()));
     }
     Ok(text.to_owned())
 }
 
-fn parse_mtu(text: &str) -> Result<u32, String> {
-    let mtu = text.parse().ok().filter(|mtu| MTU_RANGE.contains(mtu));
-    mtu.ok_or_else(|| format!("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end()))
+fn parse_mtu(text: &str) -> Result<u32, NetworkArgError> {
+    match text.parse() {
+        Ok(mtu) if MTU_RANGE.contains(&mtu) => Ok(mtu),
+        _ => Err(NetworkArgError::Mtu),
+    }
 }
 
-fn parse_driver_option(text: &str) -> Result<(String, String), String> {
-    let option = text.strip_prefix("bridge=").and_then(|option| option.split_once('='));
-    let (key, value) = option.ok_or("expected bridge=KEY=VALUE")?;
-    let option = (key.to_owned(), value.to_owned());
-    BridgeOptions::parse(&BTreeMap::from([option.clone()])).map_err(|error| error.to_string())?;
-    Ok(option)
+/// Parses `bridge=KEY=VALUE`, and checks that the bridge driver accepts the option.
+fn parse_driver_option(text: &str) -> Result<(String, String), NetworkArgError> {
+    let option = text.strip_prefix("bridge=").ok_or(NetworkArgError::OptionSyntax)?;
+    let (key, value) = option.split_once('=').ok_or(NetworkArgError::OptionSyntax)?;
+
+    BridgeOptions::parse(&BTreeMap::from([(key.to_owned(), value.to_owned())]))?;
+    Ok((key.to_owned(), value.to_owned()))
 }

@@ -29,27 +29,36 @@ impl ProxyArgs {
             ("https_proxy", &self.https_proxy),
             ("no_proxy", &self.no_proxy),
         ];
+
         let mut variables: Vec<(String, &str)> = Vec::new();
         for (name, value) in settings {
             let Some(value) = value else { continue };
-            variables.extend([name.to_owned(), name.to_uppercase()].map(|n| (n, value.as_str())));
+            variables.push((name.to_owned(), value));
+            variables.push((name.to_uppercase(), value));
         }
-        let is_set = |(name, value): &(String, &str)| {
-            std::env::var(name).is_ok_and(|current| current == *value)
-        };
-        if variables.iter().all(is_set) {
+
+        let are_set =
+            variables.iter().all(|(name, value)| std::env::var(name).as_deref() == Ok(*value));
+        if are_set {
             return Ok(());
         }
+
+        // `exec` returns only if it fails.
         let mut command = Command::new(std::env::current_exe()?);
-        Err(command.args(std::env::args_os().skip(1)).envs(variables).exec())
+        command.args(std::env::args_os().skip(1)).envs(variables);
+        Err(command.exec())
     }
 }
 
-/// Parses a proxy URL. The error omits the value, which can contain a password.
-fn parse_proxy_url(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.parse::<Uri>().is_ok_and(|url| {
-        matches!(url.scheme_str(), None | Some("http" | "https"))
-            && url.host().is_some_and(|host| !host.is_empty())
-    });
-    is_valid.then(|| text.to_owned()).ok_or("expected http[s]://[USER:PASSWORD@]HOST[:PORT]")
+/// Error returned for an invalid proxy URL. It omits the URL, which can contain a password.
+#[derive(Debug, thiserror::Error)]
+#[error("expected http[s]://[USER:PASSWORD@]HOST[:PORT]")]
+struct InvalidProxyUrl;
+
+fn parse_proxy_url(text: &str) -> Result<String, InvalidProxyUrl> {
+    let url: Uri = text.parse().map_err(|_| InvalidProxyUrl)?;
+
+    let is_http = matches!(url.scheme_str(), None | Some("http" | "https"));
+    let has_host = url.host().is_some_and(|host| !host.is_empty());
+    if is_http && has_host { Ok(text.to_owned()) } else { Err(InvalidProxyUrl) }
 }

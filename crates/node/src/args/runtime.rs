@@ -75,25 +75,50 @@ impl RuntimeArgs {
     }
 }
 
-fn parse_shm_size(text: &str) -> Result<NonZeroU64, String> {
-    let bytes = swarm_api::size::parse_ram(text).ok().and_then(|bytes| u64::try_from(bytes).ok());
-    bytes.and_then(NonZeroU64::new).ok_or(format!("expected a size such as 64m, got {text:?}"))
+/// Error returned for an invalid value of a runtime flag.
+#[derive(Debug, thiserror::Error)]
+enum RuntimeArgError {
+    #[error("expected a size such as 64m, got {0:?}")]
+    ShmSize(String),
+    #[error("expected NAME=SOFT[:HARD], such as nofile=1024:4096, got {0:?}")]
+    UlimitSyntax(String),
+    #[error("unknown ulimit {0:?}: expected a name such as nofile or memlock")]
+    UnknownUlimit(String),
+    #[error("the soft limit exceeds the hard limit in {0:?}")]
+    SoftExceedsHard(String),
 }
 
-fn parse_ulimit(text: &str) -> Result<Ulimit, String> {
-    let invalid = || format!("expected NAME=SOFT[:HARD], such as nofile=1024:4096, got {text:?}");
-    let (name, limits) = text.split_once('=').ok_or_else(invalid)?;
-    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
-    let parse = |limit: &str| match limit {
-        "-1" => Ok(u64::MAX),
-        _ => limit.parse::<u64>().map_err(|_| invalid()),
+fn parse_shm_size(text: &str) -> Result<NonZeroU64, RuntimeArgError> {
+    if let Ok(bytes) = swarm_api::size::parse_ram(text)
+        && let Ok(bytes) = u64::try_from(bytes)
+        && let Some(bytes) = NonZeroU64::new(bytes)
+    {
+        Ok(bytes)
+    } else {
+        Err(RuntimeArgError::ShmSize(text.to_owned()))
+    }
+}
+
+/// Parses `NAME=SOFT[:HARD]`. The hard limit defaults to the soft limit.
+fn parse_ulimit(text: &str) -> Result<Ulimit, RuntimeArgError> {
+    let Some((name, limits)) = text.split_once('=') else {
+        return Err(RuntimeArgError::UlimitSyntax(text.to_owned()));
     };
-    let (soft, hard) = (parse(soft)?, parse(hard)?);
+    let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
+    let (Some(soft), Some(hard)) = (parse_limit(soft), parse_limit(hard)) else {
+        return Err(RuntimeArgError::UlimitSyntax(text.to_owned()));
+    };
+
     if ulimit::resource(name).is_none() {
-        return Err(format!("unknown ulimit {name:?}: expected a name such as nofile or memlock"));
+        return Err(RuntimeArgError::UnknownUlimit(name.to_owned()));
     }
     if soft > hard {
-        return Err(format!("the soft limit exceeds the hard limit in {text:?}"));
+        return Err(RuntimeArgError::SoftExceedsHard(text.to_owned()));
     }
     Ok(Ulimit { name: name.to_owned(), soft, hard })
+}
+
+/// Parses a soft or hard limit, in which `-1` means unlimited.
+fn parse_limit(text: &str) -> Option<u64> {
+    if text == "-1" { Some(u64::MAX) } else { text.parse().ok() }
 }

@@ -26,11 +26,13 @@ pub(super) struct Conversion {
 pub fn import(path: &Path) -> Result<()> {
     let text = file::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     let conversion = convert(&text).with_context(|| format!("invalid {}", path.display()))?;
+
     let mut output = format!("# Converted from {path:?}.\n{}", conversion.settings);
     for warning in &conversion.warnings {
         eprintln!("warning: {warning}");
         output.push_str(&format!("# {warning}\n"));
     }
+
     Ok(std::io::stdout().write_all(output.as_bytes())?)
 }
 
@@ -40,36 +42,44 @@ pub(super) fn convert(text: &str) -> Result<Conversion> {
     let text = text.trim_start_matches('\u{feff}');
     let text = if text.trim().is_empty() { "{}" } else { text };
     let document: BTreeMap<String, serde_json::Value> = serde_json::from_str(text)?;
-    let (command_line, mut conversion) = (CommandLine::parse(Vec::new())?, Conversion::default());
+
+    let command_line = CommandLine::parse(Vec::new())?;
+    let mut conversion = Conversion::default();
     for (name, value) in document {
-        for outcome in keys::convert(&name, value).with_context(|| format!("key {name:?}"))? {
+        let outcomes = keys::convert(&name, value).with_context(|| format!("key {name:?}"))?;
+        for outcome in outcomes {
             let warning = match outcome {
                 Outcome::Setting(line) => match conversion.add(&command_line, &line) {
                     Ok(()) => continue,
-                    Err(reason) => format!("{name} was not converted: {reason}"),
+                    Err(error) => format!("{name} was not converted: {}", describe(error)),
                 },
                 Outcome::Skipped(reason) => format!("{name} was not converted: {reason}"),
                 Outcome::Note(note) => format!("{name}: {note}"),
             };
+
             // A line break would end the comment.
             conversion.warnings.push(warning.replace(char::is_control, " "));
         }
     }
+
     Ok(conversion)
 }
 
 impl Conversion {
     /// Appends `line` if the daemon accepts the resulting file.
-    fn add(&mut self, command_line: &CommandLine, line: &str) -> Result<(), String> {
+    fn add(&mut self, command_line: &CommandLine, line: &str) -> Result<(), ConfigError> {
         let settings = format!("{}{line}\n", self.settings);
-        match command_line.merge(&settings) {
-            Ok(_) => self.settings = settings,
-            Err(ConfigError::Entry { reason, .. } | ConfigError::Syntax { reason, .. }) => {
-                return Err(reason);
-            }
-            Err(ConfigError::UnknownKey { .. }) => return Err(keys::NO_EQUIVALENT.to_owned()),
-            Err(error) => return Err(error.to_string()),
-        }
+        command_line.merge(&settings)?;
+        self.settings = settings;
         Ok(())
+    }
+}
+
+/// Describes why a line was rejected. The location is omitted, because the file does not exist yet.
+fn describe(error: ConfigError) -> String {
+    match error {
+        ConfigError::Entry { reason, .. } | ConfigError::Syntax { reason, .. } => reason,
+        ConfigError::UnknownKey { .. } => keys::NO_EQUIVALENT.to_owned(),
+        error => error.to_string(),
     }
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command, CommandFactory, Id};
 
+use super::error::ValueError;
 use crate::args::Args;
 
 /// Flags that have no key, and the reason.
@@ -42,9 +43,13 @@ pub fn partial_parser() -> Command {
 
 /// Returns all keys.
 pub fn all() -> Vec<Key> {
-    let to_key = |arg: &Arg| Some(Key { name: arg.get_long()?.to_owned(), arg: arg.clone() });
-    let mut keys: Vec<Key> = Args::command().get_arguments().filter_map(to_key).collect();
-    keys.retain(|key| COMMAND_LINE_ONLY.iter().all(|(flag, _)| *flag != key.name));
+    let mut keys = Vec::new();
+    for arg in Args::command().get_arguments() {
+        let Some(name) = arg.get_long() else { continue };
+        if !COMMAND_LINE_ONLY.iter().any(|(flag, _)| *flag == name) {
+            keys.push(Key { name: name.to_owned(), arg: arg.clone() });
+        }
+    }
     keys
 }
 
@@ -53,9 +58,10 @@ pub fn hint_for_unknown(name: &str, keys: &[Key]) -> String {
     if let Some((flag, reason)) = COMMAND_LINE_ONLY.iter().find(|(flag, _)| *flag == name) {
         return format!("--{flag} is allowed only on the command line; {reason}");
     }
+
     let normalized = name.trim_start_matches('-').replace('_', "-").to_lowercase();
     let scores = keys.iter().map(|key| (strsim::jaro_winkler(&normalized, &key.name), &key.name));
-    match scores.max_by(|a, b| a.0.total_cmp(&b.0)) {
+    match scores.max_by(|(left, _), (right, _)| left.total_cmp(right)) {
         Some((score, key)) if score >= MIN_SIMILARITY => format!("did you mean \"{key}\"?"),
         _ => "expected the name of a flag that 'swarmd --help' lists".to_owned(),
     }
@@ -83,6 +89,7 @@ impl Key {
             TypeId::of::<i32>(),
             TypeId::of::<i64>(),
         ];
+
         if self.has_type(TypeId::of::<bool>()) {
             Kind::Boolean
         } else if integers.into_iter().any(|integer| self.has_type(integer)) {
@@ -105,26 +112,31 @@ impl Key {
     }
 
     /// Validates one value with `parser`, which must be a [`partial_parser`].
-    pub fn check(&self, parser: &mut Command, value: &str) -> Result<(), String> {
+    pub fn check(&self, parser: &mut Command, value: &str) -> Result<(), ValueError> {
         // The daemon's working directory is unrelated to the file.
         if self.has_type(TypeId::of::<PathBuf>()) && !Path::new(value).is_absolute() {
-            return Err(format!("expected an absolute path, got {value:?}"));
+            return Err(ValueError::RelativePath(value.to_owned()));
         }
+
         let argv = std::iter::once("swarmd".to_owned()).chain(self.to_flag(value));
         let Err(error) = parser.try_get_matches_from_mut(argv) else { return Ok(()) };
+
         let choices = self.arg.get_possible_values();
-        let choices: Vec<&str> = choices.iter().map(|choice| choice.get_name()).collect();
-        Err(match error.source() {
-            Some(reason) => reason.to_string(),
-            None if choices.is_empty() => summarize(&error),
-            None => format!("expected one of {}, got {value:?}", choices.join(", ")),
-        })
+        if error.source().is_some() || choices.is_empty() {
+            return Err(ValueError::Rejected(error));
+        }
+        let choices = choices.iter().map(|choice| choice.get_name().to_owned()).collect();
+        Err(ValueError::UnknownChoice { value: value.to_owned(), choices })
     }
 }
 
 /// Returns the message of a parser error on one line, without the usage text.
 pub fn summarize(error: &clap::Error) -> String {
     let text = error.render().to_string();
-    let message = text.lines().take_while(|line| !line.is_empty()).flat_map(str::split_whitespace);
-    message.skip_while(|word| *word == "error:").collect::<Vec<_>>().join(" ")
+    let first_paragraph = text.lines().take_while(|line| !line.is_empty());
+    let words: Vec<&str> = first_paragraph
+        .flat_map(str::split_whitespace)
+        .skip_while(|word| *word == "error:")
+        .collect();
+    words.join(" ")
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -58,17 +59,24 @@ impl CommandLine {
 
     /// Reads the configuration file and merges it with the command line. Performs blocking I/O.
     pub fn load(&self) -> Result<Config, ConfigError> {
-        // Any user may inspect a snapshot, including those who cannot read the daemon's files.
-        let is_inspect = matches!(self.flags.command, Some(Command::Inspect(_)));
-        let is_optional = |kind: ErrorKind| {
-            self.flags.config.is_none()
-                && (kind == ErrorKind::NotFound
-                    || (is_inspect && kind == ErrorKind::PermissionDenied))
-        };
         match file::read(self.path()) {
             Ok(text) => Ok(Config { file: Some(self.path().to_owned()), ..self.merge(&text)? }),
-            Err(error) if is_optional(error.kind()) => self.merge(""),
+            Err(error) if self.can_ignore(error.kind()) => self.merge(""),
             Err(reason) => Err(ConfigError::Read { path: self.path().to_owned(), reason }),
+        }
+    }
+
+    /// Returns whether the daemon continues without a file after this error in reading it.
+    fn can_ignore(&self, error: ErrorKind) -> bool {
+        if self.flags.config.is_some() {
+            return false;
+        }
+
+        match error {
+            ErrorKind::NotFound => true,
+            // Any user may inspect a snapshot, including those who cannot read the daemon's files.
+            ErrorKind::PermissionDenied => matches!(self.flags.command, Some(Command::Inspect(_))),
+            _ => false,
         }
     }
 
@@ -79,12 +87,10 @@ impl CommandLine {
 
     /// Merges `text`, the contents of the configuration file, with the command line.
     pub(super) fn merge(&self, text: &str) -> Result<Config, ConfigError> {
-        let is_overridden = |entry: &Entry| {
-            let source = self.matches.value_source(entry.key.id());
-            source.is_some_and(|source| source != ValueSource::DefaultValue)
-        };
+        let entries = file::parse(self.path(), text)?;
         let (overridden, entries): (Vec<Entry>, Vec<Entry>) =
-            file::parse(self.path(), text)?.into_iter().partition(is_overridden);
+            entries.into_iter().partition(|entry| self.overrides(entry));
+
         let (args, matches) =
             self.parse_with(&entries).map_err(|error| locate(&error, &entries))?;
         let config = Config {
@@ -94,8 +100,15 @@ impl CommandLine {
             overridden: overridden.into_iter().map(|entry| entry.key.name).collect(),
             locations: entries.into_iter().map(|entry| (entry.key.name, entry.location)).collect(),
         };
-        rules::check(&config.args).map_err(|(key, reason)| config.invalid(key, reason))?;
+
+        rules::check(&config)?;
         Ok(config)
+    }
+
+    /// Returns whether a flag or an environment variable sets the key of `entry`.
+    fn overrides(&self, entry: &Entry) -> bool {
+        let source = self.matches.value_source(entry.key.id());
+        source.is_some_and(|source| source != ValueSource::DefaultValue)
     }
 
     /// Parses the command line, preceded by the flags that correspond to `entries`.
@@ -106,27 +119,32 @@ impl CommandLine {
             let no_values: [&'static str; 0] = [];
             parser = parser.mut_arg(entry.key.id(), |arg| arg.default_values(no_values));
         }
+
         let mut argv: Vec<OsString> = entries.iter().flat_map(to_flags).collect();
         let has_sockets = !self.flags.docker_api_socket.is_empty()
             || entries.iter().any(|entry| entry.key.name == SOCKET_KEY);
-        if let Some(socket) = self.flags.default_docker_api_socket.as_ref().filter(|_| !has_sockets)
-        {
+        if !has_sockets && let Some(socket) = &self.flags.default_docker_api_socket {
             argv.push(format!("--{SOCKET_KEY}={socket}").into());
         }
         argv.extend(self.argv.iter().cloned());
+
         let matches = parser.try_get_matches_from(with_program(argv))?;
         Ok((Args::from_arg_matches(&matches)?, matches))
     }
 }
 
 impl Config {
-    /// Returns an error for the value of `key` that names the line of the file or the flag that set it.
-    pub fn invalid(&self, key: &str, reason: String) -> ConfigError {
+    /// Converts the `result` of validating `key`. The error names the line of the file or the flag
+    /// that set the key.
+    pub fn check<T>(&self, key: &str, result: Result<T, impl Display>) -> Result<(), ConfigError> {
+        let Err(error) = result else { return Ok(()) };
+
         let key = key.to_owned();
-        match self.locations.get(&key) {
+        let reason = error.to_string();
+        Err(match self.locations.get(&key) {
             Some(location) => ConfigError::Entry { location: location.clone(), key, reason },
             None => ConfigError::Flag { key, reason },
-        }
+        })
     }
 }
 
@@ -140,24 +158,26 @@ fn to_flags(entry: &Entry) -> Vec<OsString> {
 
 /// Attributes an error in a combination of settings to the entry that depends on another setting, if there is one.
 fn locate(error: &clap::Error, entries: &[Entry]) -> ConfigError {
-    let fails_alone = |entry: &&Entry| {
-        let result = Args::command().try_get_matches_from(with_program(to_flags(entry)));
-        result.is_err_and(|other| other.kind() == error.kind())
-    };
     let reason = key::summarize(error);
-    match entries.iter().find(fails_alone) {
-        Some(Entry { key, location, .. }) => {
-            ConfigError::Entry { location: location.clone(), key: key.name.clone(), reason }
+
+    // An entry that depends on another setting causes the same error when it is parsed alone.
+    for entry in entries {
+        let alone = Args::command().try_get_matches_from(with_program(to_flags(entry)));
+        if alone.is_err_and(|other| other.kind() == error.kind()) {
+            let location = entry.location.clone();
+            return ConfigError::Entry { location, key: entry.key.name.clone(), reason };
         }
-        None => ConfigError::Combination(reason),
     }
+
+    ConfigError::Combination(reason)
 }
 
 fn effective_values(matches: &ArgMatches) -> Values {
-    let to_pair = |key: key::Key| {
-        let raw = matches.get_raw(key.id())?;
-        let values: Vec<String> = raw.map(|value| value.to_string_lossy().into_owned()).collect();
-        Some((key.name, values))
-    };
-    key::all().into_iter().filter_map(to_pair).collect()
+    let mut values = Values::new();
+    for key in key::all() {
+        let Some(raw) = matches.get_raw(key.id()) else { continue };
+        let texts = raw.map(|value| value.to_string_lossy().into_owned()).collect();
+        values.insert(key.name, texts);
+    }
+    values
 }

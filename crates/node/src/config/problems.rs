@@ -21,6 +21,7 @@ const CONFIG_FILE_NOT_APPLIED: Kind = Kind::new(
     "The configuration file differs from the running configuration.",
 );
 
+/// Probe that compares the configuration file with the running configuration.
 pub struct ConfigFile;
 
 impl Probe<Arc<Host>> for ConfigFile {

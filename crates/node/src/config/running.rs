@@ -61,6 +61,7 @@ impl RunningConfig {
             tracing::info!(file = %file.display(), "loaded configuration");
         }
         warn_about_overrides(config);
+
         Self(Arc::new(Inner {
             command_line,
             log,
@@ -94,6 +95,7 @@ impl RunningConfig {
     /// which case nothing changes.
     pub async fn reload(&self, images: &ImageStore) -> bool {
         let result = self.try_reload(images).await;
+
         let mut stats = self.0.stats.lock();
         stats.has_last_failed = result.is_err();
         match &result {
@@ -108,18 +110,25 @@ impl RunningConfig {
 
     async fn try_reload(&self, images: &ImageStore) -> Result<()> {
         let config = self.load().await?;
-        let filter = logging::parse_filter(&config.args.log_level, config.args.debug);
-        let filter = filter.map_err(anyhow::Error::msg)?;
+        let filter = logging::parse_filter(&config.args.log_level, config.args.debug)?;
         let changes = Changes::between(&self.0.values.lock(), &config.values);
+
         // This is the last step that can fail.
         self.0.log.set_filter(filter)?;
+
         let trusted = images.registries().trusted.clone();
         images.set_registries(RegistryAccess { trusted, ..config.args.registry_access() });
         self.0.labels.send_replace(config.args.label_map());
+
+        // Keys that require a restart keep their old values, which are still in effect.
         let mut values = self.0.values.lock();
-        values.retain(|key, _| !RELOADABLE.contains(&key.as_str()));
-        let applied = config.values.iter().filter(|(key, _)| RELOADABLE.contains(&key.as_str()));
-        values.extend(applied.map(|(key, value)| (key.clone(), value.clone())));
+        for key in RELOADABLE {
+            match config.values.get(key) {
+                Some(value) => values.insert(key.to_owned(), value.clone()),
+                None => values.remove(key),
+            };
+        }
+
         tracing::info!(changed = changes.reloadable.join(","), "reloaded configuration");
         if !changes.require_restart.is_empty() {
             let keys = changes.require_restart.join(",");

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use swarm_agent::session_state::SessionState;
-use swarm_ca::{ApiTls, new_csr};
+use swarm_ca::{ApiTls, CaError, new_csr};
 use swarm_rpc::node_ca_client::NodeCaClient;
 use swarm_rpc::{IssueApiCertificateRequest, SessionMessage};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 
 use super::port::find_client;
 use crate::address::interface_addrs;
@@ -24,6 +25,17 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Names used by clients on the same host or behind a tunnel.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+/// Error returned when no certificate could be obtained.
+#[derive(Debug, thiserror::Error)]
+enum RenewError {
+    #[error("timed out waiting for a manager")]
+    Timeout,
+    #[error("{}", .0.message())]
+    Rejected(#[from] Status),
+    #[error(transparent)]
+    Certificate(#[from] CaError),
+}
 
 /// Inputs that a certificate was issued for. Any change triggers a renewal.
 #[derive(Debug, PartialEq)]
@@ -44,7 +56,9 @@ pub struct CertificateRenewer {
 impl CertificateRenewer {
     /// Runs until dropped.
     pub async fn run(mut self) {
-        let (mut issued_for, mut last_error) = (None, String::new());
+        let mut issued_for = None;
+        let mut last_error = String::new();
+
         loop {
             let session = self.session.borrow_and_update().clone();
             let delay = match self.renew_if_needed(&session, &mut issued_for).await {
@@ -53,6 +67,8 @@ impl CertificateRenewer {
                     CHECK_INTERVAL
                 }
                 Err(error) => {
+                    // Retries are frequent, so a repeated error is logged only once.
+                    let error = error.to_string();
                     if error != last_error {
                         tracing::warn!(
                             error,
@@ -63,6 +79,7 @@ impl CertificateRenewer {
                     RETRY_DELAY
                 }
             };
+
             tokio::select! {
                 () = sleep(delay) => {}
                 Ok(()) = self.session.changed() => {}
@@ -75,13 +92,14 @@ impl CertificateRenewer {
         &self,
         session: &SessionState,
         issued_for: &mut Option<CertificateInputs>,
-    ) -> Result<(), String> {
+    ) -> Result<(), RenewError> {
         let Some(message) = &session.message else {
             // The node is not in a cluster.
             *issued_for = None;
             self.tls.send_replace(None);
             return Ok(());
         };
+
         let inputs = CertificateInputs {
             names: self.subject_names(message),
             issuer: message.issuer.clone(),
@@ -91,18 +109,26 @@ impl CertificateRenewer {
         if is_fresh && issued_for.as_ref() == Some(&inputs) {
             return Ok(());
         }
+
         // Keep the current certificate while no manager is reachable.
         let Some(connection) = &session.connection else { return Ok(()) };
-        let (key, csr_der) = new_csr().map_err(|error| error.to_string())?;
+
+        let (key, csr_der) = new_csr()?;
         let request = IssueApiCertificateRequest { csr_der, names: inputs.names.clone() };
         let mut client = NodeCaClient::new(connection.channel.clone());
-        let response = timeout(REQUEST_TIMEOUT, client.issue_api_certificate(request)).await;
-        let response = response.map_err(|_| "timed out waiting for a manager".to_owned())?;
-        let response = response.map_err(|status| status.message().to_owned())?.into_inner();
-        let state = self.session.clone();
-        let find = move |digest: &str| find_client(&state.borrow(), digest);
-        let tls = ApiTls::new(&response.certificate_pem, &key, Arc::new(find));
-        self.tls.send_replace(Some(tls.map_err(|error| error.to_string())?));
+        let response = match timeout(REQUEST_TIMEOUT, client.issue_api_certificate(request)).await {
+            Ok(response) => response?.into_inner(),
+            Err(_) => return Err(RenewError::Timeout),
+        };
+
+        let latest_session = self.session.clone();
+        let tls = ApiTls::new(
+            &response.certificate_pem,
+            &key,
+            Arc::new(move |digest: &str| find_client(&latest_session.borrow(), digest)),
+        )?;
+        self.tls.send_replace(Some(tls));
+
         let missing = self.extra_names.iter().filter(|name| !response.names.contains(name));
         for name in missing {
             tracing::warn!(
@@ -110,18 +136,22 @@ impl CertificateRenewer {
                 "name omitted from the Docker API certificate: workers may only use their own names"
             );
         }
+
         *issued_for = Some(inputs);
         Ok(())
     }
 
+    /// Returns the names to request for the certificate, without duplicates.
     fn subject_names(&self, message: &SessionMessage) -> Vec<String> {
         let hostname = message.node.iter().map(|node| node.hostname().to_owned());
         let addresses = interface_addrs().into_iter().map(|(_, address)| address.to_string());
-        let preferred = hostname
+        let candidates = hostname
             .chain(LOOPBACK_NAMES.map(str::to_owned))
-            .chain(self.extra_names.iter().cloned());
+            .chain(self.extra_names.iter().cloned())
+            .chain(addresses);
+
         let mut names: Vec<String> = Vec::new();
-        for name in preferred.chain(addresses) {
+        for name in candidates {
             if !names.contains(&name) {
                 names.push(name);
             }

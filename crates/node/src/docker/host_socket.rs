@@ -59,6 +59,7 @@ impl HostSocket {
         let root_connections =
             budgets.connection_limit("socket", RESERVED_CONNECTIONS, RESERVED_CONNECTIONS);
         let peer_lookups = Semaphore::new(MAX_PEER_LOOKUPS);
+
         Self {
             socket,
             engine,
@@ -82,6 +83,7 @@ impl Listener for HostSocket {
         let lookup = self.peer_lookups.acquire().await;
         let peer = peer::identify(&self.engine, &incoming).await;
         drop(lookup);
+
         let access = match peer.access {
             DockerSocket::Full | DockerSocket::Default => self.socket.access,
             DockerSocket::ReadOnly | DockerSocket::Off => Access::ReadOnly,
@@ -92,28 +94,36 @@ impl Listener for HostSocket {
                 (Tier::ReadOnly, Tier::ReadOnly.limits().requests + EXTRA_CONNECTIONS)
             }
         };
+
         let is_root = peer.container.is_none()
             && access == Access::Full
             && incoming.peer_cred().is_ok_and(|cred| cred.uid() == 0);
         let key = peer.container.clone().unwrap_or_default();
-        let permit = self.connections.acquire_up_to(key, max_connections);
-        let permit =
-            permit.or_else(|| is_root.then(|| self.root_connections.force_acquire(String::new())));
+        let mut permit = self.connections.acquire_up_to(key, max_connections);
+        if permit.is_none() && is_root {
+            permit = Some(self.root_connections.force_acquire(String::new()));
+        }
         let Some(permit) = permit else {
             // Respond without waiting for the request, because no permit is held. The response fits in the socket buffer.
             let _ = incoming.write_all(TOO_MANY_CONNECTIONS_RESPONSE).await;
             return None;
         };
+
         if peer.access == DockerSocket::Off {
             permit.activity.evicted.run_until_cancelled(send_forbidden(incoming)).await;
             return None;
         }
+
         let account = Some(self.budgets.account(peer.caller(tier)));
         let is_busy = permit.activity.busy_flag();
-        let eviction = permit.activity.evicted.clone();
-        let evicted = Box::pin(permit.activity.evicted.clone().cancelled_owned());
-        let stream = HostConnection { stream: incoming, evicted, permit, has_responded: false };
-        Some(ClientConn { stream, access, user: None, account, is_busy, evicted: eviction })
+        let evicted = permit.activity.evicted.clone();
+        let stream = HostConnection {
+            stream: incoming,
+            evicted: Box::pin(evicted.clone().cancelled_owned()),
+            permit,
+            has_responded: false,
+        };
+        Some(ClientConn { stream, access, user: None, account, is_busy, evicted })
     }
 
     fn dup_socket(connection: &HostConnection) -> Option<UnixStream> {

@@ -71,6 +71,7 @@ impl ClientPort {
             budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
         let connections =
             budgets.connection_limit("client", MAX_CONNECTIONS, MAX_CONNECTIONS_PER_CLIENT);
+
         Self {
             listener,
             access,
@@ -89,7 +90,6 @@ impl ClientPort {
         tcp: TcpStream,
         remote: SocketAddr,
     ) -> Result<Option<ClientConn<ClientConnection>>, CaError> {
-        let rejected = |reason: &str| CaError::Handshake(reason.to_owned());
         let mut first_byte = [0];
         let bytes_read =
             tcp.peek(&mut first_byte).await.map_err(|error| rejected(&error.to_string()))?;
@@ -97,18 +97,23 @@ impl ClientPort {
             reject_plaintext(tcp).await;
             return Err(rejected("client did not use TLS"));
         }
+
         let tls = self.tls.borrow().clone();
         let tls = tls.ok_or_else(|| rejected("this node has no server certificate yet"))?;
         let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
         let handshake = account.run(async move { ClientConnection::accept(&tls, tcp).await });
-        let mut connection =
-            handshake.await.ok_or_else(|| rejected("the daemon is stopping"))??;
+        let Some(handshake) = handshake.await else {
+            return Err(rejected("the daemon is stopping"));
+        };
+        let mut connection = handshake?;
+
         let client = find_client(&self.session.borrow(), connection.cert_digest());
         let client = client.ok_or_else(|| rejected("the client was removed"))?;
         let is_swarmctl = connection.is_grpc();
         if is_swarmctl && self.access == Access::ReadOnly {
             return Err(rejected("swarmctl cannot use a read-only port"));
         }
+
         let Some(permit) = self.connections.acquire_fair(client.digest.clone()) else {
             // Read the request first, so that the kernel does not discard the response on close.
             if !is_swarmctl && connection.read(&mut [0; 4096]).await.is_ok() {
@@ -117,26 +122,32 @@ impl ClientPort {
             }
             return Err(rejected("the client has too many connections"));
         };
+
         let caller = callers::client_caller(&client, self.access == Access::ReadOnly);
         let account = self.budgets.account(caller);
         tracing::debug!(client = client.name, is_swarmctl, "client connected");
-        let (is_busy, evicted) = (permit.activity.busy_flag(), permit.activity.evicted.clone());
+
+        let is_busy = permit.activity.busy_flag();
+        let evicted = permit.activity.evicted.clone();
         if is_swarmctl {
             // Exempt the connection from idle eviction: `swarmctl` closes it after its last request.
             permit.activity.mark_busy();
         }
+
         let remote_addr = connection.connect_info().remote_addr;
         let revoked = wait_revoked(self.session.clone(), client.clone());
         let stream = connection.close_on(async move {
             // The permit is held until the connection closes.
             let _ = permit.activity.evicted.run_until_cancelled(revoked).await;
         });
+
         if is_swarmctl {
             // A closed channel means that the daemon is stopping.
             let _ =
                 self.grpc_connections.send(AcceptedConnection { stream, account, evicted }).await;
             return Ok(None);
         }
+
         let user = Some(User { client, remote_addr });
         Ok(Some(ClientConn {
             stream,
@@ -149,11 +160,16 @@ impl ClientPort {
     }
 }
 
+fn rejected(reason: &str) -> CaError {
+    CaError::Handshake(reason.to_owned())
+}
+
 /// Waits until the client is removed, its certificate expires, or the node leaves the cluster.
 async fn wait_revoked(mut session: watch::Receiver<SessionState>, client: ApiClient) {
     let expires_at = client.expires_at.as_ref().map_or(0, time::to_nanos);
     let remaining =
         u64::try_from(expires_at.saturating_sub(unix_nanos(SystemTime::now()))).unwrap_or(0);
+
     tokio::select! {
         _ = session.wait_for(|session| find_client(session, &client.digest).is_none()) => {}
         () = sleep(Duration::from_nanos(remaining)) => {}
@@ -179,6 +195,7 @@ impl Listener for ClientPort {
         let permit = self.handshakes.acquire(address_key(remote.ip()))?;
         // Disable Nagle's algorithm so that small responses are not delayed.
         let _ = tcp.set_nodelay(true);
+
         let handshake = timeout(HANDSHAKE_TIMEOUT, self.authenticate(tcp, remote));
         let result = permit.activity.evicted.run_until_cancelled(handshake).await?;
         match result {

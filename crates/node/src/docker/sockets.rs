@@ -69,13 +69,25 @@ fn socket_dir(args: &Args) -> PathBuf {
 
 fn socket_specs(args: &Args) -> Vec<SocketSpec> {
     let DockerSockets { full, read_only, host: primary, .. } = task_sockets(args);
-    let task = |path, access| SocketSpec { path, access, is_for_tasks: true, is_optional: false };
-    let host =
-        |path, access, is_optional| SocketSpec { path, access, is_for_tasks: false, is_optional };
-    let primary = host(primary, Access::Full, false);
-    let named = args.docker_api_socket.iter().map(|arg| host(arg.path.clone(), arg.access, true));
-    let mut specs = vec![primary, task(full, Access::Full), task(read_only, Access::ReadOnly)];
-    specs.extend(named);
+    let mut specs = vec![
+        SocketSpec { path: primary, access: Access::Full, is_for_tasks: false, is_optional: false },
+        SocketSpec { path: full, access: Access::Full, is_for_tasks: true, is_optional: false },
+        SocketSpec {
+            path: read_only,
+            access: Access::ReadOnly,
+            is_for_tasks: true,
+            is_optional: false,
+        },
+    ];
+
+    for arg in &args.docker_api_socket {
+        specs.push(SocketSpec {
+            path: arg.path.clone(),
+            access: arg.access,
+            is_for_tasks: false,
+            is_optional: true,
+        });
+    }
     specs
 }
 
@@ -91,27 +103,39 @@ impl Sockets {
     pub async fn open(host: &Host) -> Result<(Self, Vec<HostSocket>)> {
         let dir = socket_dir(&host.args);
         fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
-        let (control_socket, specs) = (dir.join(CONTROL_SOCKET), socket_specs(&host.args));
+
+        let control_socket = dir.join(CONTROL_SOCKET);
+        let specs = socket_specs(&host.args);
         let control_path = control_socket.clone();
         let (previous_keeper, specs) =
             tokio::task::spawn_blocking(move || take_over(&control_path, specs)).await?;
-        let (mut listeners, mut fds) = (Vec::new(), Vec::new());
+
+        let mut listeners = Vec::new();
+        let mut fds = Vec::new();
         for (spec, inherited) in specs {
             let Some(socket) = bind(&spec, inherited).await? else { continue };
-            set_permissions(&spec)?;
+            set_permissions(&spec)
+                .with_context(|| format!("failed to set permissions of {}", spec.path.display()))?;
+
             fds.push((spec.path, socket.as_fd().try_clone_to_owned()?));
             let socket = UnixSocketListener { listener: socket, access: spec.access };
             listeners.push(HostSocket::new(socket, host.engine.clone(), &host.budgets));
         }
         let paths = fds.iter().map(|(path, _)| path.clone()).collect();
+
         let binary = host.args.helper_path(
             host.args.sockets_path.as_ref(),
             KEEPER_BINARY,
             "--sockets-path",
         )?;
-        let (cancel, handed_over) = (host.cancel.clone(), CancellationToken::new());
-        let keeper = keeper_instance(binary, control_socket.clone());
-        let handover = Handover { keeper, fds, cancel, handed_over: handed_over.clone() };
+        let handed_over = CancellationToken::new();
+        let handover = Handover {
+            keeper: keeper_instance(binary, control_socket.clone()),
+            fds,
+            cancel: host.cancel.clone(),
+            handed_over: handed_over.clone(),
+        };
+
         thread::Builder::new()
             .name("sockets".to_owned())
             .spawn(move || handover.run(previous_keeper))?;
@@ -135,12 +159,14 @@ impl Sockets {
             if let Err(error) = result {
                 tracing::warn!(%error, "failed to stop {KEEPER_BINARY}");
             }
+
             for path in self.paths {
                 if let Err(error) = fs::remove_file(&path) {
                     tracing::warn!(%error, "failed to remove {}", path.display());
                 }
             }
         };
+
         if let Err(error) = tokio::task::spawn_blocking(work).await {
             tracing::warn!(%error, "failed to remove Docker API sockets");
         }
@@ -153,14 +179,18 @@ fn take_over(
     specs: Vec<SocketSpec>,
 ) -> (Option<KeeperClient>, Vec<(SocketSpec, Option<StdListener>)>) {
     let mut previous_keeper = KeeperClient::connect_checked(control_socket).ok();
-    let inherited = specs.into_iter().map(|spec| {
+
+    let mut sockets = Vec::new();
+    for spec in specs {
         // A socket that cannot be retrieved is recreated.
-        let inherited =
-            previous_keeper.as_mut().and_then(|previous| previous.fetch(&spec.path).ok()?);
-        (spec, inherited)
-    });
-    let inherited = inherited.collect();
-    (previous_keeper, inherited)
+        let inherited = match &mut previous_keeper {
+            Some(keeper) => keeper.fetch(&spec.path).unwrap_or(None),
+            None => None,
+        };
+        sockets.push((spec, inherited));
+    }
+
+    (previous_keeper, sockets)
 }
 
 /// Returns the `inherited` socket or binds a new one. Returns `None` if an optional socket cannot be bound.
@@ -170,6 +200,7 @@ async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Optio
         inherited.set_nonblocking(true)?;
         return Ok(Some(UnixListener::from_std(inherited)?));
     }
+
     match bind_local(&spec.path).await {
         Err(error) if spec.is_optional => {
             tracing::warn!(%error, "not serving the Docker API on {path}");
@@ -180,16 +211,15 @@ async fn bind(spec: &SocketSpec, inherited: Option<StdListener>) -> Result<Optio
 }
 
 /// Restricts a host socket to root and the `docker` group. A task socket is accessible to all users in the container.
-fn set_permissions(spec: &SocketSpec) -> Result<()> {
-    let path = &spec.path;
+fn set_permissions(spec: &SocketSpec) -> io::Result<()> {
+    if let Some(group) = Group::from_name(DOCKER_GROUP)?
+        && !spec.is_for_tasks
+    {
+        chown(&spec.path, None, Some(group.gid))?;
+    }
+
     let mode = if spec.is_for_tasks { 0o666 } else { 0o660 };
-    let apply = || -> io::Result<()> {
-        if let Some(group) = Group::from_name(DOCKER_GROUP)?.filter(|_| !spec.is_for_tasks) {
-            chown(path, None, Some(group.gid))?;
-        }
-        fs::set_permissions(path, Permissions::from_mode(mode))
-    };
-    apply().with_context(|| format!("failed to set permissions of {}", path.display()))
+    fs::set_permissions(&spec.path, Permissions::from_mode(mode))
 }
 
 fn keeper_instance(binary: PathBuf, control_socket: PathBuf) -> Instance<Request> {
@@ -216,6 +246,7 @@ impl Handover {
         if let Some(Err(error)) = previous_keeper.map(Client::stop) {
             tracing::warn!(%error, "failed to stop the previous {KEEPER_BINARY}");
         }
+
         loop {
             if let Err(error) = self.store_and_wait() {
                 self.handed_over.cancel();
@@ -226,6 +257,7 @@ impl Handover {
                 );
                 thread::sleep(RETRY_DELAY);
             }
+
             if self.cancel.is_cancelled() {
                 return;
             }
@@ -243,6 +275,7 @@ impl Handover {
                 result => result?,
             }
         }
+
         self.handed_over.cancel();
         client.wait_closed();
         Ok(())

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use nix::sys::statfs::{self, FsType, statfs};
+use nix::sys::statfs::{self, statfs};
 use swarm_agent::{LocalState, NodeInfo};
 use swarm_docker_api::{NodeAssignments, SupportCollector, SystemInfo};
 
@@ -18,17 +18,15 @@ const OS_RELEASE: &str = "/etc/os-release";
 /// Collects the system information. Generates the daemon ID on first start.
 pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<SystemInfo> {
     let root = host.args.state_dir.clone();
-    let load = move || -> io::Result<_> {
+    let loading = tokio::task::spawn_blocking(move || -> io::Result<_> {
         let release = std::fs::read_to_string(OS_RELEASE).unwrap_or_default();
-        Ok((
-            load_or_create_id(&root.join(ID_FILE))?,
-            parse_distribution(&release),
-            filesystem_type(&root),
-        ))
-    };
-    let result = tokio::task::spawn_blocking(load).await?;
-    let (id, distribution, filesystem) = result.context("failed to read or write daemon ID")?;
+        let id = load_or_create_id(&root.join(ID_FILE))?;
+        Ok((id, parse_distribution(&release), filesystem_type(&root)))
+    });
+    let (id, distribution, filesystem) =
+        loading.await?.context("failed to read or write daemon ID")?;
     let kernel = nix::sys::utsname::uname().context("failed to get kernel release")?;
+
     let args = &host.args;
     let node_info = NodeInfo::new(
         args.hostname.clone(),
@@ -36,12 +34,16 @@ pub async fn collect(host: &Host, collect_support: SupportCollector) -> Result<S
         String::new(),
         host.config.labels(),
         host.generic_resources.clone(),
-    );
-    let node_info = node_info.with_plugins(host.engine.plugins().clone());
+    )
+    .with_plugins(host.engine.plugins().clone());
+
     let audit = host.audit.clone();
     let local_state = host.local_state.subscribe();
-    let sockets = args.docker_api_socket.iter();
-    let read_only_sockets = sockets.filter(|arg| arg.access == swarm_docker_api::Access::ReadOnly);
+    let read_only_sockets = args
+        .docker_api_socket
+        .iter()
+        .filter(|arg| arg.access == swarm_docker_api::Access::ReadOnly);
+
     Ok(SystemInfo {
         id,
         version: env!("CARGO_PKG_VERSION").into(),
@@ -73,6 +75,7 @@ fn load_or_create_id(file: &Path) -> io::Result<String> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
     let id = format_uuid(rand::random());
     swarm_disk::write_atomic(file, 0o600, id.as_bytes())?;
     Ok(id)
@@ -80,8 +83,10 @@ fn load_or_create_id(file: &Path) -> io::Result<String> {
 
 /// Formats random bits as a UUID.
 fn format_uuid(bits: u128) -> String {
-    // Version 4, variant 1 (RFC 9562, section 5.4).
-    let bits = bits & !(0xf << 76) & !(0x3 << 62) | 0x4 << 76 | 0x2 << 62;
+    // Set the version to 4 and the variant to 0b10 (RFC 9562, section 5.4).
+    let bits = (bits & !(0xf << 76)) | (0x4 << 76);
+    let bits = (bits & !(0x3 << 62)) | (0x2 << 62);
+
     let digits = format!("{bits:032x}");
     let parts = [&digits[..8], &digits[8..12], &digits[12..16], &digits[16..20], &digits[20..]];
     parts.join("-")
@@ -89,25 +94,26 @@ fn format_uuid(bits: u128) -> String {
 
 /// Parses the display name and version of the distribution from the contents of `os-release`.
 fn parse_distribution(release: &str) -> [String; 2] {
-    let value = |key: &str| {
-        let line = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
-    };
-    [value("PRETTY_NAME"), value("VERSION_ID")]
+    [release_value(release, "PRETTY_NAME"), release_value(release, "VERSION_ID")]
+}
+
+/// Returns the unquoted value of `key` in `os-release`, or an empty string if it is not set.
+fn release_value(release: &str, key: &str) -> String {
+    let value = release.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    value.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
 }
 
 /// Returns the filesystem type of `dir`, using Docker's names.
 fn filesystem_type(dir: &Path) -> String {
-    let names: [(FsType, &str); 5] = [
-        (statfs::EXT4_SUPER_MAGIC, "extfs"),
-        (statfs::XFS_SUPER_MAGIC, "xfs"),
-        (statfs::BTRFS_SUPER_MAGIC, "btrfs"),
-        (statfs::TMPFS_MAGIC, "tmpfs"),
-        (statfs::OVERLAYFS_SUPER_MAGIC, "overlayfs"),
-    ];
-    let kind = statfs(dir).map(|stat| stat.filesystem_type());
-    let name = names.iter().find(|(magic, _)| kind == Ok(*magic)).map(|(_, name)| *name);
-    name.unwrap_or("<unknown>").to_owned()
+    let name = match statfs(dir).map(|stat| stat.filesystem_type()) {
+        Ok(statfs::EXT4_SUPER_MAGIC) => "extfs",
+        Ok(statfs::XFS_SUPER_MAGIC) => "xfs",
+        Ok(statfs::BTRFS_SUPER_MAGIC) => "btrfs",
+        Ok(statfs::TMPFS_MAGIC) => "tmpfs",
+        Ok(statfs::OVERLAYFS_SUPER_MAGIC) => "overlayfs",
+        _ => "<unknown>",
+    };
+    name.to_owned()
 }
 
 #[cfg(test)]

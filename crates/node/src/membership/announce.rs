@@ -25,14 +25,18 @@ impl AnnounceService {
         Self { managers }
     }
 
+    /// Records the caller's address, unless `addr` is empty, and returns the managers that this
+    /// node knows. The response contains this node's own address only if it is a manager.
     async fn handle(&self, caller: &Caller, addr: &str) -> Result<AnnounceResponse, Status> {
         if !addr.is_empty() {
             self.managers.record_announcement(caller, addr).await?;
         }
+
         let addr = match self.managers.local_manager().await {
             Some(_) => self.managers.settings().await.advertise_addr,
             None => String::new(),
         };
+
         let addresses = self.managers.address_book().addresses().into_iter();
         let managers = addresses.map(|(node_id, addr)| ManagerAddress { node_id, addr }).collect();
         Ok(AnnounceResponse { node_id: self.managers.local_node_id(), addr, managers })
@@ -48,12 +52,15 @@ impl ManagerDiscovery for AnnounceService {
         let Caller::Node { role, .. } = &caller else {
             return Err(Status::permission_denied("only swarm nodes may call this method"));
         };
+
         let addr = request.into_inner().addr;
         if !addr.is_empty() && *role != NodeRole::Manager {
             return Err(Status::permission_denied("only managers may announce an address"));
         }
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.handle(&caller, &addr)).await;
-        let busy = |_| Status::unavailable("the manager on this node is starting");
-        Ok(Response::new(response.map_err(busy)??))
+
+        match tokio::time::timeout(REQUEST_TIMEOUT, self.handle(&caller, &addr)).await {
+            Ok(response) => Ok(Response::new(response?)),
+            Err(_) => Err(Status::unavailable("the manager on this node is starting")),
+        }
     }
 }

@@ -73,6 +73,7 @@ impl CertificateRenewer {
         loop {
             let renew_at = schedule.renewal_time(&self.credentials.identity());
             let wait = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
+
             let is_urgent = tokio::select! {
                 () = tokio::time::sleep(wait.min(CHECK_INTERVAL)) => false,
                 () = self.urgent_renewal.notified() => {
@@ -84,6 +85,7 @@ impl CertificateRenewer {
             if !is_urgent && SystemTime::now() < renew_at {
                 continue;
             }
+
             let addrs = managers.borrow().clone();
             if let Err(error) = self.renew(&addrs).await {
                 tracing::warn!(%error, "failed to renew certificate");
@@ -100,6 +102,7 @@ impl CertificateRenewer {
         if let Err(error) = self.update_roots(&message.root_ca_pem).await {
             tracing::warn!(%error, "failed to update trusted root CAs");
         }
+
         self.required_issuer.send_replace(message.issuer.clone());
         if self.has_outdated_issuer() {
             self.urgent_renewal.notify_one();
@@ -127,6 +130,7 @@ impl CertificateRenewer {
         if root_pem.is_empty() || identity.root_pem == root_pem {
             return Ok(());
         }
+
         let identity = identity.with_roots(root_pem)?;
         self.state.save_roots(&identity)?;
         self.credentials.replace(identity);
@@ -139,13 +143,15 @@ impl CertificateRenewer {
         let _guard = self.update_lock.lock().await;
         let current = self.credentials.identity();
         let (key, csr_der) = new_csr()?;
+
         let mut reason = "no known managers".to_owned();
         for addr in managers {
             match self.request_renewal(&current, addr, &csr_der).await {
                 Ok(response) => {
-                    let next = Identity::new(response.certificate_pem, key, response.root_ca_pem)?;
-                    let next =
-                        current.validate_renewal(next.with_received_at(SystemTime::now()))?;
+                    let next = Identity::new(response.certificate_pem, key, response.root_ca_pem)?
+                        .with_received_at(SystemTime::now());
+                    let next = current.validate_renewal(next)?;
+
                     self.state.save_identity(&next)?;
                     tracing::info!(role = ?next.role, "renewed certificate");
                     self.credentials.replace(next);
@@ -155,6 +161,7 @@ impl CertificateRenewer {
                 Err(status) => reason = format!("{addr}: {}", status.message()),
             }
         }
+
         Err(RenewError::Rejected(reason))
     }
 
@@ -174,6 +181,7 @@ impl CertificateRenewer {
                 Err(status) => status,
             }
         };
+
         // The local clock may be behind. If the connection fails late in the certificate's lifetime, the manager may
         // already consider the certificate expired.
         let no_connection = matches!(cert_error.code(), Code::Unavailable | Code::Unknown);
@@ -181,6 +189,7 @@ impl CertificateRenewer {
         if !current.is_expired(now) && !may_be_expired {
             return Err(cert_error);
         }
+
         renew_by_key(current, addr, csr_der).await.map_err(|status| {
             let message = format!("{}; {}", cert_error.message(), status.message());
             Status::new(status.code(), message)
@@ -202,8 +211,8 @@ impl RenewalSchedule {
 
 /// Returns the renewal time of `identity`. `fraction`, from 0 to 1, selects a point in the renewal window.
 fn renewal_time(identity: &Identity, fraction: f64) -> SystemTime {
-    identity
-        .renewal_time(RENEWAL_WINDOW_START + (RENEWAL_WINDOW_END - RENEWAL_WINDOW_START) * fraction)
+    let window = RENEWAL_WINDOW_END - RENEWAL_WINDOW_START;
+    identity.renewal_time(RENEWAL_WINDOW_START + window * fraction)
 }
 
 async fn renew_by_certificate(
@@ -211,8 +220,9 @@ async fn renew_by_certificate(
     addr: &str,
     csr_der: &[u8],
 ) -> Result<RenewCertificateResponse, Status> {
-    let channel = credentials.manager_channel(addr).map_err(|e| Status::internal(e.to_string()))?;
+    let channel = credentials.manager_channel(addr).map_err(internal_error)?;
     let request = RenewCertificateRequest { csr_der: csr_der.to_vec() };
+
     let mut client = NodeCaClient::new(channel);
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.renew_certificate(request)).await;
     Ok(response.map_err(|_| timeout_error())??.into_inner())
@@ -223,21 +233,26 @@ async fn renew_by_key(
     addr: &str,
     csr_der: &[u8],
 ) -> Result<RenewCertificateResponse, Status> {
-    let internal = |e: CaError| Status::internal(e.to_string());
     let request = RecoverCertificateRequest {
         csr_der: csr_der.to_vec(),
         certificate_pem: current.certificate_pem.clone(),
-        signature: prove_recovery(current, csr_der).map_err(internal)?,
+        signature: prove_recovery(current, csr_der).map_err(internal_error)?,
     };
-    let mut client = NodeRecoveryClient::new(recovery_channel(addr, current).map_err(internal)?);
+
+    let channel = recovery_channel(addr, current).map_err(internal_error)?;
+    let mut client = NodeRecoveryClient::new(channel);
     let response = tokio::time::timeout(RENEW_TIMEOUT, client.recover_certificate(request)).await;
     let mut response = response.map_err(|_| timeout_error())??.into_inner();
+
     // The recovery connection verifies the manager's certificate only partially, so keep the current root CAs. New ones
     // are accepted later, over a fully verified connection.
     response.root_ca_pem.clone_from(&current.root_pem);
     Ok(response)
 }
 
+fn internal_error(error: CaError) -> Status {
+    Status::internal(error.to_string())
+}
 fn timeout_error() -> Status {
     Status::unavailable(format!("no response within {RENEW_TIMEOUT:?}"))
 }

@@ -1,6 +1,8 @@
 //! Removes task containers, cluster networks and cluster state when the node leaves a cluster. Volumes, images,
 //! standalone containers and local networks are retained.
 
+use std::fmt::Display;
+
 use anyhow::Result;
 use swarm_overlay_net::{NODE_LOCAL_PREFIX, NodeNet};
 
@@ -10,55 +12,60 @@ use crate::network;
 /// Cleans up after the membership has stopped. Continues after a failed step and returns an error that lists all failures.
 pub async fn clean_up(host: &Host, net: &NodeNet) -> Result<()> {
     host.attachments.detach_all().await;
-    let failures = swarm_agent::remove_containers(&host.engine).await;
-    let mut failures: Vec<String> = failures.iter().map(ToString::to_string).collect();
-    let mut record_failure = |context: &str, error: &dyn std::fmt::Display| {
-        failures.push(format!("{context}: {error}"));
-    };
+
+    let errors = swarm_agent::remove_containers(&host.engine).await;
+    let mut failures = Failures(errors.iter().map(ToString::to_string).collect());
+
     let proxy = host.network.http_proxy.process.clone();
-    if let Err(error) = swarm_agent::http_proxy::stop(proxy).await {
-        record_failure("failed to stop the HTTP proxy", &error);
-    }
-    if let Err(error) = swarm_agent::end_volume_operations(&host.engine).await {
-        record_failure("failed to end volume operations", &error);
-    }
-    let is_cluster_owned = |id: &String| !id.starts_with(NODE_LOCAL_PREFIX);
+    failures.record("failed to stop the HTTP proxy", swarm_agent::http_proxy::stop(proxy).await);
+    failures.record(
+        "failed to end volume operations",
+        swarm_agent::end_volume_operations(&host.engine).await,
+    );
+
     let sandboxes = &host.network.sandboxes;
-    for sandbox in net.sandbox_ids().await.into_iter().filter(is_cluster_owned) {
-        if let Err(error) = sandboxes.remove(&sandbox).await {
-            record_failure("failed to remove a sandbox", &error);
-        }
+    for sandbox in cluster_owned(net.sandbox_ids().await) {
+        failures.record("failed to remove a sandbox", sandboxes.remove(&sandbox).await);
     }
-    if let Err(error) = net.set_ingress(Vec::new()).await {
-        record_failure("failed to unpublish ports", &error);
+    failures.record("failed to unpublish ports", net.set_ingress(Vec::new()).await);
+
+    for network in cluster_owned(net.network_ids().await) {
+        failures.record("failed to remove a network", net.remove_network(&network).await);
     }
-    for network in net.network_ids().await.into_iter().filter(is_cluster_owned) {
-        if let Err(error) = net.remove_network(&network).await {
-            record_failure("failed to remove a network", &error);
-        }
+    for network in cluster_owned(sandboxes.dns().networks().await) {
+        let removed = sandboxes.dns().remove_zone(&network).await;
+        failures.record("failed to remove the DNS records of a network", removed);
     }
-    for network in sandboxes.dns().networks().await.into_iter().filter(is_cluster_owned) {
-        if let Err(error) = sandboxes.dns().remove_zone(&network).await {
-            record_failure("failed to remove the DNS records of a network", &error);
-        }
-    }
-    if let Err(error) = sandboxes.release_unused().await {
-        record_failure("failed to release the default network and the DNS server", &error);
-    }
-    if let Err(error) = net.delete_keys().await {
-        record_failure("failed to delete the keys of encrypted networks", &error);
-    }
+
+    let released = sandboxes.release_unused().await;
+    failures.record("failed to release the default network and the DNS server", released);
+    failures.record("failed to delete the keys of encrypted networks", net.delete_keys().await);
+
     net.wait_for_deletions().await;
-    if let Err(error) = network::reset_data_path(net).await {
-        record_failure("failed to leave the data path", &error);
-    }
-    if let Err(error) = host.state_dir.wipe() {
-        record_failure("failed to remove the cluster state", &error);
-    }
+    failures.record("failed to leave the data path", network::reset_data_path(net).await);
+    failures.record("failed to remove the cluster state", host.state_dir.wipe());
+
+    let Failures(failures) = failures;
     anyhow::ensure!(
         failures.is_empty(),
         "the node left the cluster, but cleanup failed: {}",
         failures.join("; ")
     );
     Ok(())
+}
+
+/// Messages of the steps that have failed.
+struct Failures(Vec<String>);
+
+impl Failures {
+    fn record<T>(&mut self, context: &str, result: Result<T, impl Display>) {
+        if let Err(error) = result {
+            self.0.push(format!("{context}: {error}"));
+        }
+    }
+}
+
+/// Omits the IDs of the sandboxes and networks that exist without a cluster.
+fn cluster_owned(ids: impl IntoIterator<Item = String>) -> impl Iterator<Item = String> {
+    ids.into_iter().filter(|id| !id.starts_with(NODE_LOCAL_PREFIX))
 }

@@ -52,6 +52,7 @@ pub async fn enroll(
         availability: NodeAvailability::try_from(request.availability).unwrap_or_default().into(),
         hostname: host.args.node_name(),
     };
+
     let deadline = Instant::now() + LEADER_TIMEOUT;
     let (manager_addr, response) = loop {
         match try_managers(&request.remote_addrs, token, &issue_request).await {
@@ -66,12 +67,16 @@ pub async fn enroll(
             Err(failure) => return Err(failure.into()),
         }
     };
+
     // All nodes of a cluster use the same port for overlay traffic.
-    let port = u16::try_from(response.data_path_port).ok().filter(|port| *port > 0);
-    let data_path_port =
-        port.ok_or_else(|| internal_error("the manager response has no data path port"))?;
-    let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem);
-    let identity = identity.map_err(internal_error)?.with_received_at(SystemTime::now());
+    let data_path_port = match u16::try_from(response.data_path_port) {
+        Ok(port) if port > 0 => port,
+        _ => return Err(internal_error("the manager response has no data path port")),
+    };
+
+    let identity = Identity::new(response.certificate_pem, key, response.root_ca_pem)
+        .map_err(internal_error)?
+        .with_received_at(SystemTime::now());
     Ok(Enrollment { identity, manager_addr, data_path_port })
 }
 
@@ -83,6 +88,7 @@ async fn try_managers(
 ) -> Result<(String, IssueCertificateResponse), EnrollError> {
     let missing = Status::invalid_argument("at least one manager address is required");
     let mut failure = EnrollError::Rejected(missing);
+
     for remote in remotes {
         let remote = with_default_port(remote);
         match request_certificate(&remote, token, issue_request).await {
@@ -92,6 +98,7 @@ async fn try_managers(
             Err(other) => failure = other,
         }
     }
+
     Err(failure)
 }
 
@@ -110,8 +117,11 @@ async fn request_certificate(
             EnrollError::Unreachable { status, port: port.unwrap_or(address::DEFAULT_PORT) }
         }
     })?;
-    let channel = anonymous_channel(remote, &root).await;
-    let channel = channel.map_err(|error| EnrollError::Rejected(internal_error(error)))?;
+
+    let channel = anonymous_channel(remote, &root)
+        .await
+        .map_err(|error| EnrollError::Rejected(internal_error(error)))?;
+
     let mut client = NodeCaClient::new(channel);
     match timeout(ISSUE_TIMEOUT, client.issue_certificate(issue_request.clone())).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
@@ -132,8 +142,8 @@ impl From<EnrollError> for Status {
         match failure {
             EnrollError::Rejected(status) => status,
             EnrollError::Leaderless(status) => {
-                let (message, cause) = (status.message(), ErrorReason::cause(&status));
-                ErrorReason::NoLeader.status(Code::FailedPrecondition, message, &cause)
+                let cause = ErrorReason::cause(&status);
+                ErrorReason::NoLeader.status(Code::FailedPrecondition, status.message(), &cause)
             }
             EnrollError::Unreachable { status, port } => Status::failed_precondition(format!(
                 "{}: specify the address of a running manager, as printed by 'swarmctl \

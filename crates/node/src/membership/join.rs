@@ -34,6 +34,7 @@ impl Membership {
     pub async fn init(&self, request: InitRequest) -> Result<String, Status> {
         let mut current_member = self.member.lock().await;
         self.ensure_unlocked()?;
+
         if request.force_new_cluster {
             return self.force_new_cluster(&mut current_member, request).await;
         }
@@ -41,6 +42,7 @@ impl Membership {
             return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
         validate_pools(&request)?;
+
         let availability = request.availability();
         let requested = RequestedAddresses {
             listen: request.listen_addr,
@@ -49,7 +51,9 @@ impl Membership {
         };
         let mut settings = new_settings(&self.host, requested, request.data_path_port)?;
         settings.managers = vec![settings.advertise_addr.clone()];
-        let (cluster_id, node_id) = (id::random_id(), id::random_id());
+
+        let cluster_id = id::random_id();
+        let node_id = id::random_id();
         let (root, identity) = first_identity(&cluster_id, &node_id).map_err(internal_error)?;
         let seed = ClusterSeed {
             root,
@@ -61,6 +65,7 @@ impl Membership {
             subnet_size: request.subnet_size,
             data_path_port: settings.data_path_port.into(),
         };
+
         let mode = Some(Mode::Bootstrap(Box::new(seed)));
         *current_member = Some(self.start_member(identity, settings, mode).await?);
         Ok(node_id)
@@ -72,7 +77,6 @@ impl Membership {
         current_member: &mut Option<Member>,
         request: InitRequest,
     ) -> Result<String, Status> {
-        let failed = |error: anyhow::Error| Status::failed_precondition(format!("{error:#}"));
         let Some(member) = current_member.take() else {
             let message = "cannot force a new cluster: this node is not part of a cluster";
             return Err(Status::failed_precondition(message));
@@ -82,18 +86,21 @@ impl Membership {
             *current_member = Some(member);
             return Err(Status::failed_precondition(force::NOT_A_MANAGER));
         }
+
         member.stop().await;
         drop(member);
-        let non_empty = |value: String| (!value.is_empty()).then_some(value);
+
         let addresses = force::AddressOverrides {
             listen: non_empty(request.listen_addr),
             advertise: non_empty(request.advertise_addr),
         };
+
         let state = self.host.state_dir.clone();
         let result = tokio::task::spawn_blocking(move || force::run(&state, &addresses)).await;
+
         // Reload even after a failure, so that the node resumes its previous membership.
-        *current_member = Some(self.reload().await.map_err(failed)?);
-        result.map_err(internal_error)?.map_err(failed)?;
+        *current_member = Some(self.reload().await.map_err(failed_precondition)?);
+        result.map_err(internal_error)?.map_err(failed_precondition)?;
         Ok(identity.node_id.clone())
     }
 
@@ -104,15 +111,14 @@ impl Membership {
         if current_member.is_some() {
             return Err(Status::failed_precondition(ALREADY_IN_SWARM));
         }
+
         if request.token.is_empty() {
             return Err(Status::invalid_argument(
                 "a valid join token is necessary to join this cluster",
             ));
         }
-        let token: JoinToken = request
-            .token
-            .parse()
-            .map_err(|e: swarm_ca::TokenError| Status::invalid_argument(e.to_string()))?;
+        let token = request.token.parse::<JoinToken>().map_err(invalid_argument)?;
+
         let requested = RequestedAddresses {
             listen: request.listen_addr.clone(),
             advertise: request.advertise_addr.clone(),
@@ -120,21 +126,25 @@ impl Membership {
         };
         let requested = with_routed_address(&self.host, requested, &request.remote_addrs).await;
         let mut settings = new_settings(&self.host, requested, 0)?;
+
         // Check the address before contacting a manager, so that a bind failure does not leave a stale node in the cluster.
-        drop(
-            bind_cluster_port(&settings)
-                .await
-                .map_err(|e| Status::failed_precondition(format!("{e:#}")))?,
-        );
+        drop(bind_cluster_port(&settings).await.map_err(failed_precondition)?);
+
         let enrollment = enroll(&self.host, &request, &token).await?;
         let Enrollment { identity, manager_addr, data_path_port } = enrollment;
         settings.managers = vec![manager_addr];
         settings.data_path_port = data_path_port;
-        let (node_id, role) = (identity.node_id.clone(), identity.role);
-        let mode = (role == NodeRole::Manager)
-            .then(|| Mode::Join { manager_addrs: settings.managers.clone() });
+
+        let node_id = identity.node_id.clone();
+        let role = identity.role;
+        let mode = match role {
+            NodeRole::Manager => Some(Mode::Join { manager_addrs: settings.managers.clone() }),
+            NodeRole::Worker => None,
+        };
         let member = self.start_member(identity, settings, mode).await?;
         *current_member = Some(member.clone());
+
+        // Release the lock first, so that other calls need not wait until the node is ready.
         drop(current_member);
         match timeout(JOIN_TIMEOUT, wait_ready(&member)).await {
             Ok(true) => Ok((node_id, role)),
@@ -156,6 +166,7 @@ impl Membership {
             host.state_dir.save_settings(&settings)?;
             Member::start(host, identity, settings, listener, mode).await
         };
+
         match startup.await {
             Ok(member) => Ok(member),
             Err(error) => {
@@ -178,10 +189,12 @@ async fn wait_ready(member: &Member) -> bool {
     }
 }
 
+/// Generates the root CA of a new cluster, and the identity of its first manager.
 fn first_identity(cluster_id: &str, node_id: &str) -> Result<(Root, Identity), CaError> {
     let now = SystemTime::now();
     let root = Root::generate(cluster_id, now)?;
     let (key, csr) = new_csr()?;
+
     let pem = root.issue_node_cert(
         &csr,
         node_id,
@@ -203,6 +216,7 @@ async fn with_routed_address(
 ) -> RequestedAddresses {
     let effective = requested.clone().with_fallback(&RequestedAddresses::from_args(&host.args));
     let resolved = NodeAddresses::resolve(&effective, &interface_addrs());
+
     if matches!(resolved, Err(address::AddressError::Ambiguous(_))) {
         for manager in managers {
             if let Some(ip) = address::source_addr(&with_default_port(manager)).await {
@@ -220,12 +234,12 @@ fn new_settings(
     requested: RequestedAddresses,
     data_path_port: u32,
 ) -> Result<Settings, Status> {
-    let invalid = |e: address::AddressError| Status::invalid_argument(e.to_string());
     let flags = RequestedAddresses::from_args(&host.args);
     let effective = requested.with_fallback(&flags);
-    let addresses = NodeAddresses::resolve(&effective, &interface_addrs()).map_err(invalid)?;
-    let data_path_port = data_path::resolve_port(data_path_port)
-        .map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let addresses =
+        NodeAddresses::resolve(&effective, &interface_addrs()).map_err(invalid_argument)?;
+    let data_path_port = data_path::resolve_port(data_path_port).map_err(invalid_argument)?;
+
     Ok(Settings {
         listen_addr: addresses.listen.to_string(),
         advertise_addr: addresses.advertise.to_string(),
@@ -243,19 +257,21 @@ fn validate_pools(request: &InitRequest) -> Result<(), Status> {
         let message = format!("subnet size is out of range: {size}, expected at most 29");
         return Err(Status::invalid_argument(message));
     }
+
     for pool in &request.default_addr_pool {
-        let invalid = |reason: &str| {
-            Err(Status::invalid_argument(format!("invalid address pool \"{pool}\": {reason}")))
-        };
         let Ok(subnet) = pool.parse::<ipnet::IpNet>() else {
-            return invalid("expected a subnet such as 10.20.0.0/16");
+            return Err(invalid_pool(pool, "expected a subnet such as 10.20.0.0/16"));
         };
         if subnet.addr() != subnet.network() {
-            return invalid(&format!("did you mean {}", subnet.trunc()));
+            return Err(invalid_pool(pool, &format!("did you mean {}", subnet.trunc())));
         }
+
         match subnet {
             ipnet::IpNet::V6(net) if net.prefix_len() > 64 => {
-                return invalid("an IPv6 pool must be large enough for /64 subnets");
+                return Err(invalid_pool(
+                    pool,
+                    "an IPv6 pool must be large enough for /64 subnets",
+                ));
             }
             ipnet::IpNet::V4(net) if size != 0 && size < u32::from(net.prefix_len()) => {
                 let message =
@@ -266,6 +282,22 @@ fn validate_pools(request: &InitRequest) -> Result<(), Status> {
         }
     }
     Ok(())
+}
+
+fn invalid_pool(pool: &str, reason: &str) -> Status {
+    Status::invalid_argument(format!("invalid address pool \"{pool}\": {reason}"))
+}
+
+fn non_empty(value: String) -> Option<String> {
+    if value.is_empty() { None } else { Some(value) }
+}
+
+fn invalid_argument(error: impl std::fmt::Display) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn failed_precondition(error: anyhow::Error) -> Status {
+    Status::failed_precondition(format!("{error:#}"))
 }
 
 fn internal_error(error: impl std::fmt::Display) -> Status {

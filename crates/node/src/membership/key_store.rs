@@ -22,13 +22,17 @@ impl NodeKeyStore {
 
     fn apply(&self, keys: &ManagerKeys) -> Result<(), VaultError> {
         let vault = self.state.vault();
+
         // Ignore outdated settings, which a restarted manager applies while it replays its log.
         if keys.version < vault.version()? {
             return Ok(());
         }
+
         if let Some(key) = &keys.recovery_key {
             self.state.save_recovery_key(key)?;
         }
+
+        // If this call enables autolock, the node's key has been on disk unencrypted until now.
         let was_unencrypted = !vault.is_autolock_enabled();
         vault.set_autolock(keys.version, keys.unlock_key.as_ref())?;
         if was_unencrypted && vault.is_autolock_enabled() {
@@ -38,25 +42,23 @@ impl NodeKeyStore {
     }
 
     fn read_key_file(&self) -> Result<DataKeyFile, VaultError> {
-        let missing = || VaultError::Corrupt(format!("{} is missing", data_keys::FILE));
-        DataKeyFile::read(self.state.vault())?.ok_or_else(missing)
+        DataKeyFile::read(self.state.vault())?
+            .ok_or_else(|| VaultError::Corrupt(format!("{} is missing", data_keys::FILE)))
     }
 }
 
 impl KeyStore for NodeKeyStore {
     fn save(&self, keys: &ManagerKeys) -> Result<(), KeyStoreError> {
-        self.apply(keys).map_err(Into::into)
+        Ok(self.apply(keys)?)
     }
 
     fn pending_data_key(&self, epoch: u64) -> Result<Option<DataKey>, KeyStoreError> {
-        let next =
-            self.read_key_file().and_then(|file| file.start_rotation(self.state.vault(), epoch));
-        next.map_err(Into::into)
+        let file = self.read_key_file()?;
+        Ok(file.start_rotation(self.state.vault(), epoch)?)
     }
 
     fn prune_data_keys(&self) -> Result<(), KeyStoreError> {
-        self.read_key_file()
-            .and_then(|file| file.finish_rotation(self.state.vault()))
-            .map_err(Into::into)
+        let file = self.read_key_file()?;
+        Ok(file.finish_rotation(self.state.vault())?)
     }
 }

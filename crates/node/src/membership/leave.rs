@@ -24,6 +24,19 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between rounds of requests to all managers.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
+/// Reason why this manager was not removed from the Raft voters.
+#[derive(Debug, thiserror::Error)]
+enum RemovalError {
+    #[error("no other known managers")]
+    NoManagers,
+    #[error("{}", .0.message())]
+    Rejected(Status),
+    #[error("{addr}: {}", status_cause(status))]
+    Failed { addr: String, status: Status },
+    #[error("{addr}: no response within {} s", REQUEST_TIMEOUT.as_secs())]
+    Timeout { addr: String },
+}
+
 impl Membership {
     /// Leaves the cluster and cleans up. Returns a warning about the impact on the cluster, or an empty string.
     pub async fn leave(&self, force: bool) -> Result<String, Status> {
@@ -34,20 +47,23 @@ impl Membership {
         let Some(member) = current_member.as_ref() else {
             return Err(Status::failed_precondition("this node is not part of a swarm"));
         };
+
         let mut warning = String::new();
         if let Some((manager, impact)) = manager_after_role_change(member).await {
             let removal = impact.removal;
             if !force {
                 return Err(Status::failed_precondition(leave_error(&impact)));
             }
+
             if removal.remaining == 0 {
                 warning = last_manager_warning(&manager.store().view());
-            } else if let Err(reason) = request_raft_removal(member).await {
-                warning = stale_voter_warning(&removal, &reason);
+            } else if let Err(error) = request_raft_removal(member).await {
+                warning = stale_voter_warning(&removal, &error.to_string());
             }
         }
+
         let Some(member) = current_member.take() else { return Ok(warning) };
-        member.leave().await.map_err(|e| Status::internal(format!("{e:#}")))?;
+        member.leave().await.map_err(internal_error)?;
         Ok(warning)
     }
 
@@ -58,11 +74,14 @@ impl Membership {
                            unlock\". To leave without the key, use `--force`.";
             return Err(Status::failed_precondition(message));
         }
-        let failed = |e: anyhow::Error| Status::internal(format!("{e:#}"));
-        let net = self.host.network.open_for_member(&locked.settings).await.map_err(failed)?;
+
+        let net =
+            self.host.network.open_for_member(&locked.settings).await.map_err(internal_error)?;
+
         let result = clean_up(&self.host, &net).await;
         self.clear_lock();
-        result.map_err(failed)?;
+        result.map_err(internal_error)?;
+
         let id = &locked.subject.node_id;
         Ok(format!(
             "this manager left while locked and was not removed from the Raft group: any other \
@@ -70,6 +89,10 @@ impl Membership {
              node rm {id}' on one of them"
         ))
     }
+}
+
+fn internal_error(error: anyhow::Error) -> Status {
+    Status::internal(format!("{error:#}"))
 }
 
 /// Impact of this manager's removal on the quorum.
@@ -82,10 +105,15 @@ struct QuorumImpact {
 impl QuorumImpact {
     async fn compute(manager: &Manager, node_id: &str) -> Self {
         let removal = manager.removal_impact().await;
+
         let view = manager.store().view();
-        let demoted =
-            view.get::<Node>(node_id).is_some_and(|n| n.desired_role() == NodeRole::Worker);
-        Self { removal, is_role_changing: demoted || removal.remaining == removal.managers }
+        let is_demoted =
+            view.get::<Node>(node_id).is_some_and(|node| node.desired_role() == NodeRole::Worker);
+        // If removing this node would not change the number of managers, it is not one of them yet
+        // or any more.
+        let is_outside_group = removal.remaining == removal.managers;
+
+        Self { removal, is_role_changing: is_demoted || is_outside_group }
     }
 }
 
@@ -102,31 +130,36 @@ async fn manager_after_role_change(member: &Member) -> Option<(Manager, QuorumIm
     }
 }
 
-/// Requests removal of this node from the Raft voters. Returns the reason on failure.
-async fn request_raft_removal(member: &Member) -> Result<(), String> {
+/// Asks the other managers in turn to remove this node from the Raft voters. At the deadline,
+/// returns the most recent failure.
+async fn request_raft_removal(member: &Member) -> Result<(), RemovalError> {
     let deadline = Instant::now() + REMOVAL_TIMEOUT;
     let local_addr = member.settings().await.advertise_addr;
-    let mut reason = "no other known managers".to_owned();
+
+    let mut last_error = RemovalError::NoManagers;
     loop {
         for addr in other_manager_addrs(member, &local_addr).await {
             let Ok(channel) = member.credentials().manager_channel(&addr) else { continue };
             let request = RaftLeaveRequest { node_id: member.identity().node_id.clone() };
             let mut client = RaftMembershipClient::new(channel);
-            match timeout_at(deadline, timeout(REQUEST_TIMEOUT, client.leave(request))).await {
-                Ok(Ok(Ok(_))) => return Ok(()),
+
+            let attempt = timeout(REQUEST_TIMEOUT, client.leave(request));
+            let Ok(response) = timeout_at(deadline, attempt).await else {
+                return Err(last_error);
+            };
+            match response {
+                Ok(Ok(_)) => return Ok(()),
                 // The leader rejected the request, so other managers cannot accept it.
-                Ok(Ok(Err(status))) if status.code() == Code::FailedPrecondition => {
-                    return Err(status.message().to_owned());
+                Ok(Err(status)) if status.code() == Code::FailedPrecondition => {
+                    return Err(RemovalError::Rejected(status));
                 }
-                Ok(Ok(Err(status))) => reason = format!("{addr}: {}", status_cause(&status)),
-                Ok(Err(_)) => {
-                    reason = format!("{addr}: no response within {} s", REQUEST_TIMEOUT.as_secs())
-                }
-                Err(_) => return Err(reason),
+                Ok(Err(status)) => last_error = RemovalError::Failed { addr, status },
+                Err(_) => last_error = RemovalError::Timeout { addr },
             }
         }
+
         if timeout_at(deadline, sleep(RETRY_DELAY)).await.is_err() {
-            return Err(reason);
+            return Err(last_error);
         }
     }
 }
@@ -140,22 +173,23 @@ async fn other_manager_addrs(member: &Member, local_addr: &str) -> Vec<String> {
 }
 
 /// Returns Docker's error for a manager that leaves without `--force`, extended with the manager counts.
-fn leave_error(QuorumImpact { removal, is_role_changing }: &QuorumImpact) -> String {
-    let effect = match removal.remaining {
-        _ if *is_role_changing => {
-            "Its role is being changed. Try again later, or use `--force` to suppress this message."
-                .to_owned()
-        }
-        0 => "Removing the last manager erases all current state of the swarm. Use `--force` to \
-              ignore this message."
-            .to_owned(),
-        remaining => format!(
-            "Removing this node leaves {remaining} managers out of {}. Without a Raft quorum \
-             your swarm \
+fn leave_error(impact: &QuorumImpact) -> String {
+    let removal = &impact.removal;
+    let effect = if impact.is_role_changing {
+        "Its role is being changed. Try again later, or use `--force` to suppress this message."
+            .to_owned()
+    } else if removal.remaining == 0 {
+        "Removing the last manager erases all current state of the swarm. Use `--force` to ignore \
+         this message."
+            .to_owned()
+    } else {
+        format!(
+            "Removing this node leaves {} managers out of {}. Without a Raft quorum your swarm \
              will be inaccessible. Demote it first, or use `--force` to suppress this message.",
-            removal.managers
-        ),
+            removal.remaining, removal.managers
+        )
     };
+
     format!(
         "You are attempting to leave the swarm on a node that is participating as a manager \
          ({removal}). {effect}"
@@ -179,6 +213,7 @@ fn last_manager_warning(view: &View) -> String {
 fn stale_voter_warning(removal: &RemovalImpact, reason: &str) -> String {
     let RemovalImpact { managers, remaining_reachable, .. } = *removal;
     let quorum = swarm_manager::quorum_of(managers);
+
     let effect = if remaining_reachable >= quorum {
         format!(
             "the remaining managers keep their quorum and report it as down: \
@@ -192,6 +227,7 @@ fn stale_voter_warning(removal: &RemovalImpact, reason: &str) -> String {
              return or the swarm is recovered from one of them"
         )
     };
+
     format!("this manager left without being removed from the Raft group ({reason}): {effect}")
 }
 

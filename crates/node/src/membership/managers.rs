@@ -79,29 +79,31 @@ impl KnownManagers {
 
     /// Updates the manager list from a session message.
     pub async fn apply_session(&self, message: &SessionMessage) {
-        let reported: Vec<String> = message.managers.iter().map(|m| m.addr.clone()).collect();
+        let reported: Vec<String> = message.managers.iter().map(|peer| peer.addr.clone()).collect();
         if reported.is_empty() {
             return;
         }
+
         if self.local_manager().await.is_none() {
-            let member = |peer: &ManagerPeer| ManagerMember {
-                node_id: peer.node_id.clone(),
-                addr: peer.addr.clone(),
-                ..ManagerMember::default()
-            };
-            let members: Vec<ManagerMember> = message.managers.iter().map(member).collect();
+            let members: Vec<ManagerMember> = message.managers.iter().map(to_member).collect();
             self.address_book.sync_with_members(&members);
         }
-        {
-            let mut settings = self.settings.lock().await;
-            if reported != settings.managers {
-                settings.managers = reported;
-                if let Err(error) = self.state.save_settings(&settings) {
-                    tracing::warn!(%error, "failed to save manager addresses");
-                }
-            }
-        }
+
+        self.save_managers(reported).await;
         self.publish_addresses().await;
+    }
+
+    /// Updates the manager addresses in the settings, and on disk if they have changed.
+    async fn save_managers(&self, managers: Vec<String>) {
+        let mut settings = self.settings.lock().await;
+        if managers == settings.managers {
+            return;
+        }
+
+        settings.managers = managers;
+        if let Err(error) = self.state.save_settings(&settings) {
+            tracing::warn!(%error, "failed to save manager addresses");
+        }
     }
 
     /// Publishes the addresses reported by the cluster and the addresses of relocated managers. Includes this node's
@@ -109,13 +111,16 @@ impl KnownManagers {
     pub async fn publish_addresses(&self) {
         let has_local_manager = self.local_manager().await.is_some();
         let settings = self.settings.lock().await;
+
         let mut addresses = settings.managers.clone();
         for (_, addr) in self.address_book.addresses() {
             if !addresses.contains(&addr) {
                 addresses.push(addr);
             }
         }
+
         addresses.retain(|addr| has_local_manager || *addr != settings.advertise_addr);
+
         self.addresses.send_if_modified(|current| {
             let differs = *current != addresses;
             current.clone_from(&addresses);
@@ -128,6 +133,7 @@ impl KnownManagers {
         if let Some(manager) = self.local_manager().await {
             return manager.handle_announcement(caller, addr);
         }
+
         let Caller::Node { node_id, .. } = caller else {
             return Err(Status::permission_denied("only managers may announce an address"));
         };
@@ -143,17 +149,26 @@ impl KnownManagers {
         let results = match self.local_manager().await {
             Some(manager) => manager.set_managers(addrs).await,
             None => {
-                let (credentials, address_book) =
-                    (self.credentials.clone(), self.address_book.clone());
                 // A worker only queries and has no address to announce.
-                let announcer =
-                    Announcer { credentials, address_book, advertise_addr: String::new() };
-                announcer
-                    .announce(addrs.iter().map(AnnounceTarget::any_manager).collect(), &[])
-                    .await
+                let announcer = Announcer {
+                    credentials: self.credentials.clone(),
+                    address_book: self.address_book.clone(),
+                    advertise_addr: String::new(),
+                };
+                let targets = addrs.iter().map(AnnounceTarget::any_manager).collect();
+                announcer.announce(targets, &[]).await
             }
         };
+
         self.publish_addresses().await;
         results
+    }
+}
+
+fn to_member(peer: &ManagerPeer) -> ManagerMember {
+    ManagerMember {
+        node_id: peer.node_id.clone(),
+        addr: peer.addr.clone(),
+        ..ManagerMember::default()
     }
 }

@@ -83,13 +83,18 @@ impl Member {
             &interface_addrs(),
         );
         if settings != saved {
-            let (from, to) = (&saved.advertise_addr, &settings.advertise_addr);
-            tracing::info!(from, to, "node addresses changed");
+            tracing::info!(
+                from = &saved.advertise_addr,
+                to = &settings.advertise_addr,
+                "node addresses changed"
+            );
             host.state_dir.save_settings(&settings).context("failed to save node addresses")?;
         }
+
         let listener = bind_cluster_port(&settings).await?;
         let manager_addrs = other_manager_addrs(&settings);
         let member = Self::open(host, identity, settings, listener).await?;
+
         if member.identity().role == NodeRole::Manager {
             let result = member.inner.start_manager(Mode::Restart { manager_addrs }).await;
             result.with_context(|| {
@@ -100,6 +105,7 @@ impl Member {
                 )
             })?;
         }
+
         member.spawn_background_tasks().await;
         Ok(member)
     }
@@ -119,6 +125,7 @@ impl Member {
             member.stop().await;
             return Err(error);
         }
+
         member.spawn_background_tasks().await;
         Ok(member)
     }
@@ -132,19 +139,24 @@ impl Member {
     ) -> Result<Self> {
         let credentials = Credentials::new(identity);
         let net = host.network.open_for_member(&settings).await?;
+
         let node_info = NodeInfo::new(
             host.args.hostname.clone(),
             settings.data_path_addr.clone(),
             settings.advertise_addr.clone(),
             host.config.labels(),
             host.generic_resources.clone(),
-        );
-        let client_addrs = docker::client_addrs(&host.args, &settings);
-        let node_info = node_info.with_client_endpoints(client_addrs, host.args.client_ports());
-        let node_info = node_info.with_certificate_names(host.args.certificate_names());
-        let node_info = node_info.with_plugins(host.engine.plugins().clone());
-        let managers = KnownManagers::new(credentials.clone(), host.state_dir.clone(), settings);
-        let managers = Arc::new(managers);
+        )
+        .with_client_endpoints(
+            docker::client_addrs(&host.args, &settings),
+            host.args.client_ports(),
+        )
+        .with_certificate_names(host.args.certificate_names())
+        .with_plugins(host.engine.plugins().clone());
+
+        let managers =
+            Arc::new(KnownManagers::new(credentials.clone(), host.state_dir.clone(), settings));
+
         let agent = Agent::start(AgentConfig {
             credentials: credentials.clone(),
             engine: host.engine.clone(),
@@ -161,8 +173,10 @@ impl Member {
             host_checks: crate::problems::for_agent(host.clone()),
         })
         .await?;
+
         host.exit_on_failure(agent.fatal_error());
         host.traces.trace_tasks(&agent.local_state());
+
         let renewer = CertificateRenewer::new(credentials.clone(), host.state_dir.clone());
         let inner = MemberInner {
             host: host.clone(),
@@ -185,6 +199,7 @@ impl Member {
             NodeRole::Manager => host.manager_routes.set_unavailable(MANAGER_STARTING),
             NodeRole::Worker => host.manager_routes.reject_with(NOT_A_MANAGER),
         }
+
         let peer = PeerService::new(&host.engine, agent, managers.local_node_id());
         let announce = AnnounceService::new(managers.clone());
         let docker = host.docker_handler.clone();
@@ -197,10 +212,16 @@ impl Member {
                 agent.session(),
             ))
             .add_service(VolumeDataServer::new(agent.volumes().service()));
-        let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone());
-        let router = router.with_metrics(host.rpc_metrics.clone());
-        let (budgets, session) = (host.budgets.clone(), agent.session());
-        let port = ClusterPort::new(credentials.clone(), router, budgets, session, cancel.clone());
+
+        let router = Router::new(routes, &PEER_SERVICES, host.manager_routes.clone())
+            .with_metrics(host.rpc_metrics.clone());
+        let port = ClusterPort::new(
+            credentials.clone(),
+            router,
+            host.budgets.clone(),
+            agent.session(),
+            cancel.clone(),
+        );
         self.tracker.spawn(port.serve(listener));
     }
 
@@ -208,14 +229,17 @@ impl Member {
     async fn spawn_background_tasks(&self) {
         self.inner.managers.publish_addresses().await;
         self.inner.host.local_state.send_replace(Some(self.inner.agent.local_state()));
+
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
             inner.cancel.run_until_cancelled(inner.apply_session_updates()).await;
         });
+
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
             inner.cancel.run_until_cancelled(inner.forward_session()).await;
         });
+
         let inner = self.inner.clone();
         self.tracker.spawn(async move {
             let renewing = inner.certificate_renewer.run(inner.managers.watch_addresses());
@@ -274,6 +298,7 @@ impl Member {
     /// Stops the membership's services. Containers keep running, and [`Member::resume`] resumes the membership.
     pub async fn stop(&self) {
         let MemberInner { host, managers, agent, cancel, .. } = &*self.inner;
+
         let manager = managers.take_local_manager().await;
         let shutdown_manager = async {
             if let Some(manager) = manager {
@@ -281,9 +306,11 @@ impl Member {
             }
         };
         tokio::join!(agent.stop(), shutdown_manager);
+
         cancel.cancel();
         self.tracker.close();
         self.tracker.wait().await;
+
         host.session.send_replace(SessionState::default());
         host.local_state.send_replace(None);
         if host.cancel.is_cancelled() {
@@ -322,6 +349,7 @@ impl MemberInner {
             features: Box::new(move |env| features::list(env, systems)),
             address_book: self.managers.address_book().clone(),
         };
+
         let manager = self.managers.start_local_manager(config, mode).await?;
         self.host.manager_routes.set(manager.routes());
         self.host.controllers.send_replace(manager.controller_statuses());
@@ -342,6 +370,7 @@ impl MemberInner {
         }
     }
 
+    /// Applies each session message, and retries a failed role change without waiting for the next.
     async fn apply_session_updates(&self) {
         let mut session = self.agent.session();
         loop {
@@ -349,7 +378,8 @@ impl MemberInner {
             if let Some(message) = message {
                 self.managers.apply_session(&message).await;
                 self.certificate_renewer.apply_session(&message).await;
-                let role = message.node.as_ref().map(|n| n.role());
+
+                let role = message.node.as_ref().map(|node| node.role());
                 if let Some(role) = role
                     && let Err(error) = self.change_role(role).await
                 {
@@ -359,6 +389,7 @@ impl MemberInner {
                     continue;
                 }
             }
+
             if session.changed().await.is_err() {
                 return;
             }
@@ -371,6 +402,7 @@ impl MemberInner {
         if self.credentials.identity().role == role && is_manager == (role == NodeRole::Manager) {
             return Ok(());
         }
+
         let settings = self.managers.settings().await;
         if role == NodeRole::Worker
             && let Some(manager) = self.managers.take_local_manager().await
@@ -383,6 +415,7 @@ impl MemberInner {
                 .remove_manager_state()
                 .context("failed to remove the Raft store")?;
         }
+
         if self.credentials.identity().role != role {
             let managers = match role {
                 NodeRole::Worker => other_manager_addrs(&settings),
@@ -390,11 +423,13 @@ impl MemberInner {
             };
             self.certificate_renewer.renew(&managers).await?;
         }
+
         if role == NodeRole::Manager {
             self.start_manager(Mode::Join { manager_addrs: other_manager_addrs(&settings) })
                 .await?;
             self.managers.publish_addresses().await;
         }
+
         tracing::info!(?role, "node role changed");
         Ok(())
     }
@@ -407,5 +442,5 @@ pub async fn bind_cluster_port(settings: &Settings) -> Result<TcpListener> {
 }
 
 fn other_manager_addrs(settings: &Settings) -> Vec<String> {
-    settings.managers.iter().filter(|m| **m != settings.advertise_addr).cloned().collect()
+    settings.managers.iter().filter(|addr| **addr != settings.advertise_addr).cloned().collect()
 }

@@ -28,9 +28,11 @@ impl Membership {
                 () = self.host.cancel.cancelled() => return,
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
+
             let Some(member) = self.member().await else { continue };
             let saved = member.settings().await;
             let Some(next) = watcher.check(&saved, &flags, &interface_addrs()) else { continue };
+
             if let Err(error) = self.relocate(&next).await {
                 let reason =
                     format!("failed to relocate this node to {}: {error:#}", next.advertise);
@@ -44,10 +46,12 @@ impl Membership {
         let mut current_member = self.member.lock().await;
         // The node may have left the cluster since the check.
         let Some(member) = current_member.take() else { return Ok(()) };
+
         tracing::info!(to = %addresses.advertise, "host address changed; relocating node");
         member.stop().await;
-        let (identity, mut settings) =
-            (Identity::clone(&member.identity()), member.settings().await);
+        let identity = Identity::clone(&member.identity());
+        let mut settings = member.settings().await;
+
         // Save the addresses before resuming. On a host with several interfaces, autodetection would fail and keep the
         // old address.
         addresses.write_to(&mut settings);
@@ -76,21 +80,32 @@ impl AddressWatcher {
         interfaces: &[InterfaceAddr],
     ) -> Option<NodeAddresses> {
         let advertised = saved.advertise_addr.parse::<SocketAddr>().ok()?.ip();
+        // Any check that returns early resets the count.
         let previous = self.candidate.take();
+
         if let Some(interface) = interfaces.iter().find(|(_, address)| *address == advertised) {
             self.last_seen = Some(interface.clone());
             return None;
         }
-        let (interface_name, _) =
-            self.last_seen.as_ref().filter(|(_, last_seen)| *last_seen == advertised)?;
+
+        let (interface_name, last_address) = self.last_seen.as_ref()?;
+        if *last_address != advertised {
+            return None;
+        }
+
         // Only consider the same interface. While its link is down, the addresses of other interfaces are unreachable
         // from other nodes.
         let candidates: Vec<InterfaceAddr> =
             interfaces.iter().filter(|(name, _)| name == interface_name).cloned().collect();
-        let next = NodeAddresses::current(saved, flags, &candidates).ok();
-        let next = next.filter(|next| !next.matches(saved))?;
-        let count =
-            previous.filter(|(previous, _)| *previous == next).map_or(1, |(_, count)| count + 1);
+        let next = NodeAddresses::current(saved, flags, &candidates).ok()?;
+        if next.matches(saved) {
+            return None;
+        }
+
+        let count = match previous {
+            Some((candidate, count)) if candidate == next => count + 1,
+            _ => 1,
+        };
         if count >= REQUIRED_CHECKS {
             return Some(next);
         }

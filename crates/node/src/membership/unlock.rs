@@ -42,6 +42,7 @@ impl Membership {
                 }
             }
         };
+
         *self.locked_state.lock() = Some(LockedState { subject, settings: settings.clone() });
         self.host.manager_routes.reject_with(LOCKED_MESSAGE);
         Ok(None)
@@ -76,16 +77,18 @@ impl Membership {
             };
             return Err(Status::failed_precondition(message));
         }
+
         let key: UnlockKey = key.parse().map_err(|_| Status::permission_denied(INVALID_KEY))?;
         let state = self.host.state_dir.clone();
         let result = tokio::task::spawn_blocking(move || state.vault().unlock(&key)).await;
-        match result.map_err(|e| Status::internal(e.to_string()))? {
+        match result.map_err(|error| Status::internal(error.to_string()))? {
             Ok(()) => {}
             Err(VaultError::InvalidKey) => return Err(Status::permission_denied(INVALID_KEY)),
             Err(error) => return Err(Status::internal(error.to_string())),
         }
-        let member = self.reload().await;
-        *current_member = Some(member.map_err(|e| Status::internal(format!("{e:#}")))?);
+
+        let member = self.reload().await.map_err(|error| Status::internal(format!("{error:#}")))?;
+        *current_member = Some(member);
         *self.locked_state.lock() = None;
         tracing::info!("manager unlocked");
         Ok(())

@@ -34,6 +34,7 @@ fn object_metrics(stats: &Metrics) -> Vec<Metric> {
         ([label], *count as f64)
     });
     let objects = stats.objects.iter().map(|(kind, count)| ([*kind], *count as f64));
+
     vec![
         Metric::gauge("swarm_nodes", "Number of nodes by state, availability and role.")
             .with_labels(["state", "availability", "role"], nodes),
@@ -55,11 +56,8 @@ fn object_metrics(stats: &Metrics) -> Vec<Metric> {
 fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
     let long_running = services.iter().filter(|service| !service.is_job);
     let desired = long_running.map(|service| ([&service.name], service.counts.desired as f64));
-    let running = services.iter().map(|s| ([&s.name], s.counts.running as f64));
-    let usage_samples = |select: fn(&UsageSample) -> f64| {
-        let usages = services.iter().filter_map(|s| Some((s.name.as_str(), s.usage.as_ref()?)));
-        usages.map(move |(name, usage)| ([name], select(usage)))
-    };
+    let running = services.iter().map(|service| ([&service.name], service.counts.running as f64));
+
     vec![
         Metric::gauge(
             "swarm_service_replicas_desired",
@@ -74,30 +72,43 @@ fn service_metrics(services: &[ServiceMetrics]) -> Vec<Metric> {
         )
         .with_labels(
             ["service"],
-            usage_samples(|usage| usage.nano_cpus as f64 / NANO_CPUS_PER_CPU),
+            usage_samples(services, |usage| usage.nano_cpus as f64 / NANO_CPUS_PER_CPU),
         ),
         Metric::gauge(
             "swarm_service_memory_bytes",
             "Memory usage of the service's tasks in bytes. Exported by the leader only.",
         )
-        .with_labels(["service"], usage_samples(|usage| usage.memory_bytes as f64)),
+        .with_labels(["service"], usage_samples(services, |usage| usage.memory_bytes as f64)),
         Metric::gauge(
             "swarm_service_received_bytes_per_second",
             "Network receive rate of the service's tasks. Exported by the leader only.",
         )
-        .with_labels(["service"], usage_samples(|usage| usage.rx_rate as f64)),
+        .with_labels(["service"], usage_samples(services, |usage| usage.rx_rate as f64)),
         Metric::gauge(
             "swarm_service_sent_bytes_per_second",
             "Network transmit rate of the service's tasks. Exported by the leader only.",
         )
-        .with_labels(["service"], usage_samples(|usage| usage.tx_rate as f64)),
+        .with_labels(["service"], usage_samples(services, |usage| usage.tx_rate as f64)),
     ]
 }
 
+/// Returns one sample for each service whose usage is known.
+fn usage_samples(
+    services: &[ServiceMetrics],
+    value: fn(&UsageSample) -> f64,
+) -> impl Iterator<Item = ([&str; 1], f64)> {
+    services.iter().filter_map(move |service| {
+        let usage = service.usage.as_ref()?;
+        Some(([service.name.as_str()], value(usage)))
+    })
+}
+
 fn volume_metrics(volumes: &[VolumeMetrics]) -> Vec<Metric> {
-    let sizes = volumes.iter().map(|v| ([&v.name], v.size_bytes as f64));
-    let available = volumes.iter().map(|v| ([&v.name], f64::from(v.is_available)));
-    let operations = volumes.iter().filter_map(|v| Some(([v.name.as_str(), v.operation?], 1.0)));
+    let sizes = volumes.iter().map(|volume| ([&volume.name], volume.size_bytes as f64));
+    let available = volumes.iter().map(|volume| ([&volume.name], f64::from(volume.is_available)));
+    let operations =
+        volumes.iter().filter_map(|volume| Some(([volume.name.as_str(), volume.operation?], 1.0)));
+
     vec![
         Metric::gauge("swarm_volume_size_bytes", "Disk usage of a managed volume in bytes.")
             .with_labels(["volume"], sizes),
@@ -109,23 +120,36 @@ fn volume_metrics(volumes: &[VolumeMetrics]) -> Vec<Metric> {
 }
 
 fn quota_metrics(quotas: &[StackQuotaStatus]) -> Vec<Metric> {
-    let samples = |amount: fn(&StackQuotaStatus, Resource) -> u64| {
-        let all = quotas.iter().flat_map(|quota| Resource::ALL.map(|resource| (quota, resource)));
-        all.filter_map(move |(quota, resource)| {
-            let amount = Some(amount(quota, resource)).filter(|amount| *amount != UNLIMITED)?;
-            Some(([quota.stack.as_str(), resource.name()], resource.in_base_unit(amount)))
-        })
-    };
     vec![
         Metric::gauge("swarm_stack_quota_limit", "Limits of a stack's quota, unless unlimited.")
-            .with_labels(["stack", "resource"], samples(StackQuotaStatus::limit)),
+            .with_labels(["stack", "resource"], quota_samples(quotas, StackQuotaStatus::limit)),
         Metric::gauge("swarm_stack_quota_used", "Usage that counts against a stack's quota.")
-            .with_labels(["stack", "resource"], samples(StackQuotaStatus::usage)),
+            .with_labels(["stack", "resource"], quota_samples(quotas, StackQuotaStatus::usage)),
     ]
 }
 
+/// Returns one sample for each stack and resource, unless its amount is unlimited.
+fn quota_samples(
+    quotas: &[StackQuotaStatus],
+    amount_of: fn(&StackQuotaStatus, Resource) -> u64,
+) -> Vec<([&str; 2], f64)> {
+    let mut samples = Vec::new();
+    for quota in quotas {
+        for resource in Resource::ALL {
+            let amount = amount_of(quota, resource);
+            if amount != UNLIMITED {
+                let labels = [quota.stack.as_str(), resource.name()];
+                samples.push((labels, resource.in_base_unit(amount)));
+            }
+        }
+    }
+    samples
+}
+
 fn raft_metrics(stats: &Metrics) -> Vec<Metric> {
-    let (raft, replica) = (&stats.raft, &stats.raft.replica);
+    let raft = &stats.raft;
+    let replica = &raft.replica;
+
     vec![
         Metric::gauge("swarm_raft_leader", "Whether this manager is the Raft leader.")
             .with_value(f64::from(u8::from(raft.is_leader))),

@@ -16,6 +16,7 @@ impl EventCounts {
     pub async fn run(self, engine: Engine) {
         let mut events = engine.subscribe_events();
         drop(engine);
+
         loop {
             match events.recv().await {
                 Ok(event) => *self.0.lock().entry(action_name(&event.action)).or_default() += 1,

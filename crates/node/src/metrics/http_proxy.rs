@@ -19,7 +19,9 @@ pub struct ProxyMetrics {
 
 impl ProxyMetrics {
     pub fn metrics(&self) -> Vec<Metric> {
-        let (report, process) = (self.report.as_ref(), self.process.as_ref());
+        let report = self.report.as_ref();
+        let process = self.process.as_ref();
+
         let routes = process.map(|process| process.routes.as_slice()).unwrap_or_default();
         let responses = routes.iter().flat_map(|route| {
             let classes = ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(route.responses);
@@ -27,9 +29,10 @@ impl ProxyMetrics {
             classes.map(move |(code, count)| ([service, host, path, code], count as f64))
         });
         let durations = routes.iter().map(|route| (labels(route), histogram(route)));
+
         vec![
             Metric::gauge("swarm_http_proxy_up", "Whether the HTTP proxy serves both ports.")
-                .with_optional_value(report.map(|r| f64::from(u8::from(r.errors.is_empty())))),
+                .with_optional_value(report.map(|report| f64::from(report.errors.is_empty()))),
             Metric::counter("swarm_http_proxy_crashes_total", "Unexpected exits of the proxy.")
                 .with_optional_value(report.map(|report| report.crash_count as f64)),
             Metric::counter(
@@ -52,15 +55,21 @@ fn labels(route: &RouteMetrics) -> [&str; 3] {
     [route.service.as_str(), route.host.as_str(), route.path.as_str()]
 }
 
+/// Merges the route's latency buckets into the exported ones, which are not cumulative.
 fn histogram(route: &RouteMetrics) -> Histogram {
     let mut buckets = Vec::new();
+    // Count of the buckets since the last exported bound.
     let mut pending: u64 = 0;
     for (index, count) in route.latency_buckets.iter().enumerate() {
         pending = pending.saturating_add(*count);
-        if let Some(bound) = latency::upper_bound(index).filter(|_| index % BUCKET_STEP == 0) {
-            buckets.push((bound.as_secs_f64(), std::mem::take(&mut pending)));
+        if index % BUCKET_STEP == 0
+            && let Some(bound) = latency::upper_bound(index)
+        {
+            buckets.push((bound.as_secs_f64(), pending));
+            pending = 0;
         }
     }
+
     buckets.push((f64::INFINITY, pending));
     Histogram { sum: route.latency_sum.as_secs_f64(), buckets }
 }

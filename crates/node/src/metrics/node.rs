@@ -72,17 +72,21 @@ const CPU_TIME_FIELDS: [usize; 2] = [11, 12];
 impl ProcessUsage {
     /// Reads the usage of the current process. Performs blocking I/O.
     pub fn read() -> Self {
-        let read_file = |path| std::fs::read_to_string(path).unwrap_or_default();
-        Self::parse(&read_file("/proc/self/stat"), &read_file("/proc/self/status"))
+        let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        Self::parse(&stat, &status)
     }
 
     fn parse(stat: &str, status: &str) -> Self {
+        // The command name can contain spaces and parentheses, so skip to the last parenthesis.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let ticks =
             CPU_TIME_FIELDS.iter().filter_map(|index| fields.get(*index)?.parse::<u64>().ok());
+
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kilobytes = resident.and_then(|rss| rss.trim().strip_suffix(" kB")?.parse().ok());
+
         Self {
             cpu_time: Duration::from_millis(ticks.sum::<u64>() * CLOCK_TICK_MS),
             resident_bytes: kilobytes.unwrap_or(0u64) << 10,
@@ -105,8 +109,9 @@ impl NodeMetrics {
 
     fn host_metrics(&self) -> Vec<Metric> {
         let Self { usage, process, .. } = self;
-        let (hostname, version) = (self.hostname.as_str(), env!("CARGO_PKG_VERSION"));
-        let labels = [self.node_id.as_str(), hostname, role(self.role), version];
+        let version = env!("CARGO_PKG_VERSION");
+        let labels = [self.node_id.as_str(), self.hostname.as_str(), role(self.role), version];
+
         vec![
             Metric::gauge("swarm_node_info", "Node information. The value is always 1.")
                 .with_labels(["node_id", "hostname", "role", "version"], [(labels, 1.0)]),
@@ -151,15 +156,17 @@ impl NodeMetrics {
     }
 
     fn engine_metrics(&self) -> Vec<Metric> {
-        let to_sample = |(label, count): (&&'static str, &u64)| ([*label], *count as f64);
+        let containers = self.containers.iter().map(|(state, count)| ([*state], *count as f64));
+        let events = self.events.iter().map(|(event, count)| ([*event], *count as f64));
+
         vec![
             Metric::gauge("swarm_containers", "Number of containers on the node by state.")
-                .with_labels(["state"], self.containers.iter().map(to_sample)),
+                .with_labels(["state"], containers),
             Metric::counter(
                 "swarm_container_events_total",
                 "Total number of container events by type.",
             )
-            .with_labels(["event"], self.events.iter().map(to_sample)),
+            .with_labels(["event"], events),
             Metric::gauge("swarm_images", "Number of images on the node.")
                 .with_value(self.images as f64),
             Metric::gauge("swarm_image_bytes", "Total size of unique image layers in bytes.")
@@ -175,10 +182,12 @@ impl NodeMetrics {
     fn network_metrics(&self) -> Vec<Metric> {
         let stats = self.networks.as_ref();
         let tunnels = stats.into_iter().flat_map(|networks| {
-            let (total, open) = (networks.tunnels as f64, networks.open_tunnels as f64);
-            [(["open"], open), (["idle"], total - open)]
+            let open = networks.open_tunnels as f64;
+            let idle = networks.tunnels as f64 - open;
+            [(["open"], open), (["idle"], idle)]
         });
         let dropped = stats.into_iter().flat_map(|networks| &networks.dropped_frames);
+
         vec![
             Metric::gauge(
                 "swarm_node_networks",
@@ -205,6 +214,7 @@ impl NodeMetrics {
     fn config_metrics(&self) -> Vec<Metric> {
         let ReloadStats { succeeded, failed, has_last_failed } = self.reloads;
         let results = [(["success"], succeeded as f64), (["failure"], failed as f64)];
+
         vec![
             Metric::counter("swarm_config_reloads_total", "Reloads of the configuration file.")
                 .with_labels(["result"], results),
@@ -223,6 +233,7 @@ impl NodeMetrics {
         let dropped = self.logs.iter().flat_map(|(driver, stats)| {
             stats.dropped.iter().map(|(reason, lines)| ([*driver, *reason], *lines as f64))
         });
+
         vec![
             Metric::counter("swarm_log_sent_lines_total", "Log lines sent to receivers.")
                 .with_labels(["driver"], by_driver(|stats| stats.sent)),
@@ -240,6 +251,7 @@ impl NodeMetrics {
             let (service, method) = split_rpc_path(path);
             ([service.to_owned(), method.to_owned(), format!("{code:?}")], calls.count as f64)
         });
+
         let mut latency: BTreeMap<&str, Duration> = BTreeMap::new();
         for (path, _, calls) in &self.rpc_stats {
             *latency.entry(path).or_default() += calls.latency;
@@ -248,9 +260,12 @@ impl NodeMetrics {
             let (service, method) = split_rpc_path(path);
             ([service, method], time.as_secs_f64())
         });
-        let rejections = self.rejections.iter();
-        let rejections =
-            rejections.map(|(class, resource, count)| ([*class, resource.name()], *count as f64));
+
+        let rejections = self
+            .rejections
+            .iter()
+            .map(|(class, resource, count)| ([*class, resource.name()], *count as f64));
+
         vec![
             Metric::counter("swarm_budget_exceeded_total", "Times a caller exceeded its budget.")
                 .with_labels(["caller", "resource"], rejections),

@@ -7,6 +7,7 @@ use swarm_problem::{CHECK_FAILED, Problem};
 
 use crate::problems::node_kinds;
 
+/// Counts the problems by code and severity.
 pub fn metric(problems: &[Problem]) -> Metric {
     let mut node_codes = vec![CHECK_FAILED.code];
     node_codes.extend(node_kinds().iter().map(|(kind, _)| kind.code));

@@ -71,16 +71,21 @@ impl MetricsServer {
     pub async fn bind(host: &Host, address: SocketAddr) -> Result<Self> {
         let token_file = host.args.metrics_token_file.clone();
         if let Some(file) = &token_file {
-            let token = read_token(file).await;
-            let token =
-                token.with_context(|| format!("failed to read token from {}", file.display()))?;
+            let token = read_token(file)
+                .await
+                .with_context(|| format!("failed to read token from {}", file.display()))?;
             check_token(&token, file)?;
         }
+
         let is_loopback = address.ip().is_loopback();
         let auth = Authenticator { is_loopback, token_file, session: host.session.subscribe() };
         let listener = TcpListener::bind(address).await?;
-        let (tls, budgets) = (host.api_tls.subscribe(), host.budgets.clone());
-        Ok(Self { listener, auth: Arc::new(auth), tls, budgets })
+        Ok(Self {
+            listener,
+            auth: Arc::new(auth),
+            tls: host.api_tls.subscribe(),
+            budgets: host.budgets.clone(),
+        })
     }
 
     /// Serves requests until the future is dropped.
@@ -91,6 +96,7 @@ impl MetricsServer {
             MAX_CONNECTIONS,
             MAX_CONNECTIONS_PER_ADDRESS,
         );
+
         loop {
             let (tcp, remote) = match self.listener.accept().await {
                 Ok(accepted) => accepted,
@@ -100,21 +106,21 @@ impl MetricsServer {
                     continue;
                 }
             };
+
             let Some(permit) = limit.acquire(address_key(remote.ip())) else { continue };
-            let (exporter, auth) = (exporter.clone(), self.auth.clone());
+
             let tls = self.tls.borrow().clone();
             let account =
                 self.budgets.account(Caller::from_address(Tier::AnonymousHttp, remote.ip()));
+            let handler = ConnectionHandler {
+                exporter: exporter.clone(),
+                auth: self.auth.clone(),
+                account: account.clone(),
+                is_busy: permit.activity.busy_flag(),
+            };
+
             tokio::spawn(async move {
-                let is_busy = permit.activity.busy_flag();
-                let connection = account.run(handshake_and_serve(
-                    tcp,
-                    tls,
-                    exporter,
-                    auth,
-                    account.clone(),
-                    is_busy,
-                ));
+                let connection = account.run(handler.handshake_and_serve(tcp, tls));
                 // Close connections that exceed the maximum age.
                 let connection = timeout(MAX_CONNECTION_AGE, connection);
                 let _ = permit.activity.evicted.run_until_cancelled(connection).await;
@@ -123,72 +129,74 @@ impl MetricsServer {
     }
 }
 
-async fn handshake_and_serve(
-    tcp: TcpStream,
-    tls: Option<ApiTls>,
+/// Serves the requests of one connection.
+struct ConnectionHandler {
     exporter: Arc<Exporter>,
     auth: Arc<Authenticator>,
     account: Account,
+    /// Set while an authorized request is being handled.
     is_busy: Arc<AtomicBool>,
-) {
-    if auth.is_loopback {
-        return serve_connection(tcp, String::new(), exporter, auth, account, is_busy).await;
-    }
-    // TLS requires the node certificate, so drop the connection if there is none.
-    let Some(tls) = tls.map(|tls| tls.with_optional_client_auth()) else { return };
-    match timeout(REQUEST_TIMEOUT, ClientConnection::accept(&tls, tcp)).await {
-        Ok(Ok(connection)) => {
-            let digest = connection.cert_digest().to_owned();
-            serve_connection(connection, digest, exporter, auth, account, is_busy).await;
-        }
-        Ok(Err(error)) => tracing::debug!(%error, "rejected metrics client"),
-        Err(_) => {}
-    }
 }
 
-/// Serves HTTP requests on `stream`. `cert_digest` identifies the client certificate and is empty if there is none.
-/// `is_busy` is set while an authorized request is being handled.
-async fn serve_connection<S>(
-    stream: S,
-    cert_digest: String,
-    exporter: Arc<Exporter>,
-    auth: Arc<Authenticator>,
-    account: Account,
-    is_busy: Arc<AtomicBool>,
-) where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let service = service_fn(|request: Request<Incoming>| {
-        let (exporter, auth, digest, is_busy) = (&exporter, &auth, &cert_digest, &is_busy);
-        let result = account.clone().serve(Protocol::Http, request, move |request| async move {
-            let (head, _) = request.into_parts();
-            match auth.authorize(&head, digest).await {
-                Ok(()) => {
-                    is_busy.store(true, Ordering::Relaxed);
-                    let response = handle_scrape(exporter).await;
-                    is_busy.store(false, Ordering::Relaxed);
-                    response
-                }
-                Err(response) => response,
+impl ConnectionHandler {
+    async fn handshake_and_serve(self, tcp: TcpStream, tls: Option<ApiTls>) {
+        if self.auth.is_loopback {
+            return self.serve(tcp, "").await;
+        }
+
+        // TLS requires the node certificate, so drop the connection if there is none.
+        let Some(tls) = tls.map(|tls| tls.with_optional_client_auth()) else { return };
+        match timeout(REQUEST_TIMEOUT, ClientConnection::accept(&tls, tcp)).await {
+            Ok(Ok(connection)) => {
+                let digest = connection.cert_digest().to_owned();
+                self.serve(connection, &digest).await;
+            }
+            Ok(Err(error)) => tracing::debug!(%error, "rejected metrics client"),
+            Err(_) => {}
+        }
+    }
+
+    /// Serves HTTP requests on `stream`. `cert_digest` identifies the client certificate and is
+    /// empty if there is none.
+    async fn serve<S>(&self, stream: S, cert_digest: &str)
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
+        let service = service_fn(|request: Request<Incoming>| {
+            let result = self.account.clone().serve(Protocol::Http, request, move |request| {
+                self.respond(request.into_parts().0, cert_digest)
+            });
+            async move {
+                let response = match result.await {
+                    Ok(response) => response.map(Either::Left),
+                    Err(exceeded) => {
+                        error_response(StatusCode::TOO_MANY_REQUESTS, &exceeded.to_string())
+                            .map(Either::Right)
+                    }
+                };
+                Ok::<_, Infallible>(response)
             }
         });
-        async move {
-            Ok::<_, Infallible>(match result.await {
-                Ok(response) => response.map(Either::Left),
-                Err(exceeded) => {
-                    error_response(StatusCode::TOO_MANY_REQUESTS, &exceeded.to_string())
-                        .map(Either::Right)
-                }
-            })
+
+        let connection = http1::Builder::new()
+            .timer(TokioTimer::new())
+            .header_read_timeout(REQUEST_TIMEOUT)
+            .max_buf_size(MAX_HEADER_SIZE)
+            .serve_connection(TokioIo::new(stream), service);
+        if let Err(error) = connection.await {
+            tracing::debug!(%error, "metrics connection closed with an error");
         }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(REQUEST_TIMEOUT)
-        .max_buf_size(MAX_HEADER_SIZE)
-        .serve_connection(TokioIo::new(stream), service);
-    if let Err(error) = connection.await {
-        tracing::debug!(%error, "metrics connection closed with an error");
+    }
+
+    async fn respond(&self, request: Parts, cert_digest: &str) -> Response<String> {
+        if let Err(response) = self.auth.authorize(&request, cert_digest).await {
+            return response;
+        }
+
+        self.is_busy.store(true, Ordering::Relaxed);
+        let response = handle_scrape(&self.exporter).await;
+        self.is_busy.store(false, Ordering::Relaxed);
+        response
     }
 }
 
@@ -223,10 +231,12 @@ impl Authenticator {
                 "method not allowed: expected GET",
             ));
         }
+
         let needs_no_auth = self.is_loopback && self.token_file.is_none();
         if needs_no_auth || self.is_allowed_client(digest) || self.has_valid_token(request).await {
             return Ok(());
         }
+
         let message = "authentication required: provide a cluster client certificate or the node's \
              metrics token";
         let mut response = error_response(StatusCode::UNAUTHORIZED, message);
@@ -237,17 +247,15 @@ impl Authenticator {
     /// Returns whether the certificate is on the managers' current client allow list.
     fn is_allowed_client(&self, digest: &str) -> bool {
         !digest.is_empty()
-            && self.session.borrow().find_api_client(|c| c.digest == digest).is_some()
+            && self.session.borrow().find_api_client(|client| client.digest == digest).is_some()
     }
 
     /// Validates the bearer token. The token file is read on each request to support rotation.
     async fn has_valid_token(&self, request: &Parts) -> bool {
         let Some(file) = &self.token_file else { return false };
-        let presented = request.headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-        let Some(presented) = presented.and_then(|presented| presented.strip_prefix(b"Bearer "))
-        else {
-            return false;
-        };
+        let Some(header) = request.headers.get(AUTHORIZATION) else { return false };
+        let Some(presented) = header.as_bytes().strip_prefix(b"Bearer ") else { return false };
+
         match read_token(file).await {
             Ok(token) => {
                 token.len() >= MIN_TOKEN_LEN

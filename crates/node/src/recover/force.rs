@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -9,7 +11,7 @@ use swarm_api::NodeRole;
 use swarm_ca::StoredIdentity;
 use swarm_manager::snapshot::recovery::{NewManager, RecoveredState, restore};
 
-use super::backup_path;
+use super::{backup_path, report};
 use crate::address::{self, interface_addrs};
 use crate::state::settings::Settings;
 use crate::state::{StateDir, file};
@@ -39,6 +41,7 @@ pub fn run_at_startup(state: &StateDir, addresses: &AddressOverrides) -> Result<
             done_marker.display()
         );
     }
+
     run(state, addresses)?;
     Ok(file::write(state.root(), DONE_MARKER, b"")?)
 }
@@ -55,8 +58,10 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         );
     };
     ensure!(identity.role == NodeRole::Manager && state.raft_dir().is_dir(), NOT_A_MANAGER);
+
     let settings = state.settings()?.context("node settings are missing")?;
     let settings = with_addresses(settings, addresses)?;
+
     let data_keys = state.existing_data_keys()?.context("store encryption keys are missing")?;
     let recovered = RecoveredState::from_dir(&state.raft_dir(), &data_keys)?;
     let node_id = identity.node_id.clone();
@@ -64,12 +69,8 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         recovered.node_id.as_ref() == Some(&node_id) && recovered.contains_node(&node_id),
         "the local store does not belong to node {node_id}"
     );
-    let removed: Vec<String> = recovered
-        .members
-        .iter()
-        .filter(|m| m.node_id != node_id)
-        .map(|m| format!("{} ({})", recovered.hostname(&m.node_id), m.addr))
-        .collect();
+
+    let removed = report::other_managers(&recovered, &node_id);
     tracing::warn!(
         index = recovered.last_index(),
         term = recovered.term,
@@ -77,11 +78,15 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
         removed_managers = removed.join(", "),
         "forcing a new cluster with this node as the only manager"
     );
+
     let manager = NewManager {
         node_id,
         hostname: recovered.hostname(&identity.node_id),
         addr: settings.advertise_addr.clone(),
     };
+
+    // `finish_store_swap` ignores the new store until it has the marker, so the old store remains
+    // in use if the process dies before the marker is written.
     let staging = state.raft_dir().with_extension("new");
     remove_dir(&staging)?;
     let identity = restore(&recovered, &manager, &staging, &data_keys, SystemTime::now())?;
@@ -94,15 +99,18 @@ pub fn run(state: &StateDir, addresses: &AddressOverrides) -> Result<()> {
 /// Replaces the old store with the new store if the new store is complete, keeping the old store as a backup. Also
 /// called at startup to finish an interrupted replacement.
 pub fn finish_store_swap(state: &StateDir) -> Result<()> {
-    let (raft, staging) = (state.raft_dir(), state.raft_dir().with_extension("new"));
+    let raft = state.raft_dir();
+    let staging = raft.with_extension("new");
     if !staging.join(READY_MARKER).exists() {
         return Ok(());
     }
+
     if raft.exists() {
         let backup = backup_path(&raft, SystemTime::now())?;
         tracing::info!(path = %backup.display(), "moved previous store to a backup directory");
         swarm_disk::rename(&raft, &backup)?;
     }
+
     swarm_disk::rename(&staging, &raft)?;
     remove_file(&raft.join(READY_MARKER))
 }
@@ -110,16 +118,17 @@ pub fn finish_store_swap(state: &StateDir) -> Result<()> {
 /// Applies the address overrides to `settings`. If the node listens on its advertised address, both addresses are updated.
 fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Result<Settings> {
     let interfaces = interface_addrs();
-    let old_advertise: std::net::SocketAddr =
+    let old_advertise: SocketAddr =
         settings.advertise_addr.parse().context("invalid advertise address")?;
-    let mut listen: std::net::SocketAddr = match &addresses.listen {
+    let mut listen: SocketAddr = match &addresses.listen {
         Some(text) => address::parse(text, &interfaces)?,
         None => settings.listen_addr.parse().context("invalid listen address")?,
     };
+
     if let Some(text) = &addresses.advertise {
-        let listen_port = listen.port();
-        let any = std::net::SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), listen_port);
+        let any = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), listen.port());
         let new_advertise = address::advertise_addr(Some(text), any, &interfaces)?;
+
         if listen.ip() == old_advertise.ip() && addresses.listen.is_none() {
             listen.set_ip(new_advertise.ip());
         }
@@ -128,6 +137,7 @@ fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Resul
         }
         settings.advertise_addr = new_advertise.to_string();
     }
+
     settings.listen_addr = listen.to_string();
     if addresses.advertise.is_some() || addresses.listen.is_some() {
         settings.requested.advertise.clone_from(&settings.advertise_addr);
@@ -137,14 +147,14 @@ fn with_addresses(mut settings: Settings, addresses: &AddressOverrides) -> Resul
     Ok(settings)
 }
 
-fn remove_dir(path: &std::path::Path) -> Result<()> {
+fn remove_dir(path: &Path) -> Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn remove_file(path: &std::path::Path) -> Result<()> {
+fn remove_file(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
         _ => Ok(()),

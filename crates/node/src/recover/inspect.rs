@@ -14,6 +14,7 @@ pub fn run(args: &Args, options: &InspectArgs) -> Result<()> {
     let file = options.file.display().to_string();
     let recovered = open_snapshot(&local_state, &options.file, options.key_file.as_deref())
         .with_context(|| file.clone())?;
+
     let text = format_snapshot(&recovered, &file, options.json);
     Ok(io::stdout().write_all(text.as_bytes())?)
 }

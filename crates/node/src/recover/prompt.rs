@@ -10,13 +10,12 @@ use zeroize::Zeroizing;
 /// Reads a key from `file` if specified, or else from standard input with echo disabled.
 pub fn read_key(label: &str, file: Option<&Path>) -> Result<Zeroizing<String>> {
     if let Some(file) = file {
-        let text = std::fs::read_to_string(file);
-        return text
-            .map(Zeroizing::new)
-            .with_context(|| format!("failed to read {}", file.display()));
+        let text = std::fs::read_to_string(file)
+            .with_context(|| format!("failed to read {}", file.display()))?;
+        return Ok(Zeroizing::new(text));
     }
-    let terminal = io::stdin().is_terminal();
-    let line = if terminal {
+
+    let line = if io::stdin().is_terminal() {
         write!(io::stderr(), "{label}: ")?;
         read_line_no_echo()?
     } else {
@@ -36,6 +35,7 @@ pub fn confirm(question: &str) -> Result<bool> {
              then pass --yes"
         );
     }
+
     write!(io::stderr(), "{question} [y/N] ")?;
     Ok(matches!(read_line()?.trim(), "y" | "Y" | "yes"))
 }
@@ -52,6 +52,8 @@ fn read_line_no_echo() -> Result<Zeroizing<String>> {
     let mut silent = original.clone();
     silent.local_flags.remove(LocalFlags::ECHO);
     tcsetattr(&stdin, SetArg::TCSAFLUSH, &silent)?;
+
+    // Restore the terminal even if reading fails.
     let result = read_line();
     tcsetattr(&stdin, SetArg::TCSAFLUSH, &original)?;
     writeln!(io::stderr())?;

@@ -22,6 +22,7 @@ pub fn format_plan(
     write_field(&mut text, "From", &options.from.display().to_string());
     write_state(&mut text, recovered);
     write_field(&mut text, "Loss", &describe_loss(recovered, &manager.node_id, now));
+
     let node = if recovered.contains_node(&manager.node_id) {
         let hostname = recovered.hostname(&manager.node_id);
         format!("{} ({hostname}), an existing node", manager.node_id)
@@ -29,11 +30,13 @@ pub fn format_plan(
         format!("{} ({}), a new node", manager.node_id, manager.hostname)
     };
     write_field(&mut text, "Manager", &format!("{node}, at {}", manager.addr));
+
     let demoted = other_managers(recovered, &manager.node_id);
     if !demoted.is_empty() {
         let hint = "will rejoin as workers; promote them to add managers again";
         write_field(&mut text, "Demoted", &format!("{} {hint}", demoted.join(", ")));
     }
+
     let path = local_state.root().display();
     let target = if local_state.root().exists() {
         format!("{path}; the existing directory will be renamed as a backup")
@@ -50,27 +53,35 @@ fn write_field(text: &mut String, name: &str, value: &str) {
 }
 
 fn write_state(text: &mut String, recovered: &RecoveredState) {
-    let position = format!("index {}, term {}", recovered.last_index(), recovered.term);
-    write_field(
-        text,
-        "State",
-        &format!("{position}, last change {}", format_time(recovered.changed_at_ns())),
+    let changed_at = format_time(recovered.changed_at_ns());
+    let state = format!(
+        "index {}, term {}, last change {changed_at}",
+        recovered.last_index(),
+        recovered.term
     );
+    write_field(text, "State", &state);
     if let Some(saved_at) = recovered.saved_at_ns {
         write_field(text, "Saved", &format_time(saved_at));
     }
+
     let counts: Vec<String> =
-        recovered.object_counts().iter().map(|(k, n)| format!("{n} {k}")).collect();
+        recovered.object_counts().iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     write_field(text, "Objects", &counts.join(", "));
 }
 
-fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<String> {
-    let members = recovered.members.iter().filter(|m| m.node_id != node_id);
-    members.map(|m| format!("{} ({})", recovered.hostname(&m.node_id), m.addr)).collect()
+/// Lists the managers other than `node_id` as `HOSTNAME (ADDRESS)`.
+pub(super) fn other_managers(recovered: &RecoveredState, node_id: &str) -> Vec<String> {
+    recovered
+        .members
+        .iter()
+        .filter(|member| member.node_id != node_id)
+        .map(|member| format!("{} ({})", recovered.hostname(&member.node_id), member.addr))
+        .collect()
 }
 
 /// Describes the data loss that can be determined from the recovered state.
 fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> String {
+    // A snapshot lacks every change since it was saved.
     if let Some(saved_at) = recovered.saved_at_ns {
         let seconds = (unix_nanos(now).saturating_sub(saved_at) / 1_000_000_000).max(0);
         return format!(
@@ -79,9 +90,11 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
             swarm_api::duration::format(std::time::Duration::from_secs(seconds.unsigned_abs()))
         );
     }
-    let (index, committed) =
-        (recovered.last_index(), recovered.committed_index.unwrap_or_default());
-    let mut text = match index - committed.min(index) {
+
+    // The state is a manager's own store, whose log may end with unconfirmed changes.
+    let index = recovered.last_index();
+    let committed = recovered.committed_index.unwrap_or_default();
+    let mut text = match index.saturating_sub(committed) {
         0 => format!("none on this manager: all changes up to index {index} were committed"),
         unconfirmed => format!(
             "none on this manager: the last {unconfirmed} changes (index {} to {index}) were not \
@@ -89,11 +102,14 @@ fn describe_loss(recovered: &RecoveredState, node_id: &str, now: SystemTime) -> 
             committed + 1
         ),
     };
+
     let peers: Vec<String> = recovered
         .members
         .iter()
-        .filter(|m| m.node_id != node_id && Some(&m.node_id) != recovered.node_id.as_ref())
-        .map(|m| recovered.hostname(&m.node_id))
+        .filter(|member| {
+            member.node_id != node_id && Some(&member.node_id) != recovered.node_id.as_ref()
+        })
+        .map(|member| recovered.hostname(&member.node_id))
         .collect();
     if !peers.is_empty() {
         let _ = write!(
@@ -110,10 +126,11 @@ pub fn format_snapshot_text(recovered: &RecoveredState, file: &str) -> String {
     let mut text = format!("Snapshot of cluster {}\n", recovered.cluster_id());
     write_field(&mut text, "File", file);
     write_state(&mut text, recovered);
+
     let managers: Vec<String> = recovered
         .members
         .iter()
-        .map(|m| format!("{} ({})", recovered.hostname(&m.node_id), m.addr))
+        .map(|member| format!("{} ({})", recovered.hostname(&member.node_id), member.addr))
         .collect();
     write_field(&mut text, "Managers", &managers.join(", "));
     text
@@ -129,6 +146,7 @@ pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
             json!({"ID": member.node_id, "Hostname": hostname, "Addr": member.addr})
         })
         .collect();
+
     json!({
         "File": file,
         "ClusterID": recovered.cluster_id(),
@@ -142,6 +160,8 @@ pub fn snapshot_json(recovered: &RecoveredState, file: &str) -> Value {
 }
 
 fn format_time(nanos: i64) -> String {
-    let timestamp = jiff::Timestamp::from_second(nanos.div_euclid(1_000_000_000));
-    timestamp.map_or_else(|_| "an unknown time".to_owned(), |timestamp| timestamp.to_string())
+    match jiff::Timestamp::from_second(nanos.div_euclid(1_000_000_000)) {
+        Ok(timestamp) => timestamp.to_string(),
+        Err(_) => "an unknown time".to_owned(),
+    }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use swarm_ca::{RecoveryKey, UnlockKey};
-use swarm_manager::snapshot::recovery::{RecoveredState, RecoveryError};
+use swarm_manager::snapshot::recovery::{ArchiveError, RecoveredState, RecoveryError};
 
 use super::{cluster_dir_sibling, copy_tree, lock_state_dir, target};
 use crate::args::{Args, RecoverArgs};
@@ -21,6 +21,7 @@ pub fn read(args: &Args, local_state: &StateDir, options: &RecoverArgs) -> Resul
         let file = target::download(args, options, &copy.0)?;
         return read_snapshot(local_state, &file, options.key_file.as_deref());
     }
+
     let from = &options.from;
     let metadata =
         fs::metadata(from).with_context(|| format!("failed to read {}", from.display()))?;
@@ -43,12 +44,11 @@ pub fn read_snapshot(
         && let Ok(Some(key)) = local_state.recovery_key()
     {
         match RecoveredState::from_snapshot(file, &key) {
-            Err(RecoveryError::Archive(
-                swarm_manager::snapshot::recovery::ArchiveError::WrongKey { .. },
-            )) => {}
+            Err(RecoveryError::Archive(ArchiveError::WrongKey { .. })) => {}
             other => return Ok(other?),
         }
     }
+
     let text = prompt::read_key("recovery key", key_file)?;
     let key: RecoveryKey = text.parse()?;
     Ok(RecoveredState::from_snapshot(file, &key)?)
@@ -70,23 +70,32 @@ fn read_state_dir(
              --password-file for a backup target"
         );
     }
+
     // Lock the source's state directory, unless it is the local one, which is already locked.
-    let parent =
-        root.parent().filter(|p| !local_state.root().parent().is_some_and(|h| is_same_path(p, h)));
-    let _lock = parent.map(lock_state_dir).transpose()?;
+    let _lock = match root.parent() {
+        Some(dir) if !is_local_state_dir(dir, local_state) => Some(lock_state_dir(dir)?),
+        _ => None,
+    };
+
     if source.vault().is_locked()? {
         let text = prompt::read_key("unlock key", key_file)?;
         let key: UnlockKey = text.parse()?;
         source.vault().unlock(&key).context("swarm could not be unlocked")?;
     }
     let data_keys = source.existing_data_keys()?.context("store encryption keys are missing")?;
+
     let copy = TemporaryCopy::new(local_state);
     copy_tree(&source.raft_dir(), &copy.0)?;
     Ok(RecoveredState::from_dir(&copy.0, &data_keys)?)
 }
 
-fn is_same_path(a: &Path, b: &Path) -> bool {
-    matches!((a.canonicalize(), b.canonicalize()), (Ok(a), Ok(b)) if a == b)
+/// Returns whether `dir` is the daemon state directory that contains `local_state`.
+fn is_local_state_dir(dir: &Path, local_state: &StateDir) -> bool {
+    let Some(local_dir) = local_state.root().parent() else { return false };
+    match (dir.canonicalize(), local_dir.canonicalize()) {
+        (Ok(dir), Ok(local_dir)) => dir == local_dir,
+        _ => false,
+    }
 }
 
 /// A directory that is deleted on drop.

@@ -21,9 +21,11 @@ pub fn is_selected(options: &RecoverArgs) -> bool {
 pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBuf> {
     let repository = repository(options)?;
     let client = ProcessClient::new(args.volume_program()?, args.node_name());
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(client.restore(&repository, options.snapshot.clone(), dir));
     result.with_context(|| format!("failed to download a snapshot from {}", repository.url))?;
+
     let file = schedule::list(dir)?.pop().context("the backup contains no cluster snapshot")?;
     Ok(file.path.into())
 }
@@ -31,10 +33,14 @@ pub fn download(args: &Args, options: &RecoverArgs, dir: &Path) -> Result<PathBu
 fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
     let url = options.from.to_string_lossy().into_owned();
     let is_s3 = matches!(Location::parse(&url)?, Location::S3 { .. });
-    let file = options.password_file.as_deref();
-    let file = file.context("--password-file is required to recover from a backup target")?;
+
+    let file = options
+        .password_file
+        .as_deref()
+        .context("--password-file is required to recover from a backup target")?;
     let password = prompt::read_key("password", Some(file))?;
     let password = password.trim_end_matches(['\r', '\n']);
+
     let mut credentials = BackupCredentials {
         password: swarm_ca::repository_password(password, CLUSTER_REPOSITORY),
         ..BackupCredentials::default()
@@ -45,14 +51,18 @@ fn repository(options: &RecoverArgs) -> Result<BackupRepository> {
     } else if options.region.is_some() || options.ca_file.is_some() {
         bail!("--region and --ca-file apply only to S3 targets");
     }
-    let read = |path: &PathBuf| {
-        fs::read_to_string(path).with_context(|| format!("failed to read {}", path.display()))
+
+    let ca_pem = match &options.ca_file {
+        Some(path) => fs::read_to_string(path)
+            .with_context(|| format!("failed to read {}", path.display()))?,
+        None => String::new(),
     };
+
     Ok(BackupRepository {
         url,
         path: CLUSTER_REPOSITORY.to_owned(),
         region: options.region.clone().unwrap_or_default(),
-        ca_pem: options.ca_file.as_ref().map(read).transpose()?.unwrap_or_default(),
+        ca_pem,
         credentials: Some(credentials),
     })
 }

@@ -28,6 +28,7 @@ pub fn peer_caller(identity: &Identity, remote: SocketAddr, session: &SessionSta
     let Identity::Node { node_id, role, .. } = identity else {
         return Caller::from_address(Tier::Anonymous, remote.ip());
     };
+
     // A demoted manager still has a manager certificate. Without a session, only the certificate can be checked.
     let is_listed = session
         .message
@@ -54,19 +55,26 @@ pub fn request_owner<B>(
 ) -> BudgetOwner {
     let header = request.headers_mut().remove(CALLER_HEADER);
     let Identity::Node { node_id, .. } = identity else { return BudgetOwner::Peer(peer) };
-    let header = header.filter(|_| peer.tier == Tier::Manager);
-    if let Some(caller) = header.and_then(|header| Caller::from_header(&header, node_id)) {
+
+    // Only a manager may charge a request to another caller.
+    if peer.tier == Tier::Manager
+        && let Some(header) = header
+        && let Some(caller) = Caller::from_header(&header, node_id)
+    {
         return BudgetOwner::Forwarded(caller);
     }
+
     // Give session RPCs a separate budget. Users can cause a node to open streams, for example for logs, and these must
     // not exhaust the budget that its heartbeats use.
     if request.uri().path().starts_with(SESSION_PATH_PREFIX) {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("session of {peer}")));
     }
+
     // A move uses as much CPU time as it can get, which must not throttle the node's other requests and its connections.
     if request.uri().path() == TRANSFER_PATH {
         return BudgetOwner::Peer(Caller::new(peer.tier, format!("transfers of {peer}")));
     }
+
     BudgetOwner::Peer(peer)
 }
 

@@ -54,41 +54,58 @@ impl ClientService {
         let connections = TaskTracker::new();
         while let Some(Some(next)) = cancel.run_until_cancelled(accepted.recv()).await {
             let AcceptedConnection { stream, account, evicted } = next;
-            let (info, service) = (stream.connect_info(), self.clone());
-            let (keepalive, cancel) = (Some(KEEPALIVE), cancel.clone());
-            let http2 = Http2Server { account: account.clone(), keepalive, cancel };
+            let info = stream.connect_info();
+            let service = self.clone();
+
+            let http2 = Http2Server {
+                account: account.clone(),
+                keepalive: Some(KEEPALIVE),
+                cancel: cancel.clone(),
+            };
             let serving = http2.serve(stream, move |mut request| {
                 request.extensions_mut().insert(info.clone());
                 grpc::call(account.clone(), service.clone(), request)
             });
             connections.spawn(evicted.run_until_cancelled_owned(serving));
         }
+
         connections.close();
         connections.wait().await;
     }
 
     /// Authorizes the request and adds the caller's identity to its extensions.
     fn authorize(&self, request: &mut Request<Body>) -> Result<(), Status> {
-        let revoked = || Status::permission_denied("this client was removed from the swarm");
-        let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(revoked)?;
+        let info = request.extensions_mut().remove::<ClientInfo>().ok_or_else(client_removed)?;
         let client = self
             .session
             .borrow()
             .find_api_client(|client| client.digest == info.cert_digest)
-            .cloned();
-        let client = client.ok_or_else(revoked)?;
+            .cloned()
+            .ok_or_else(client_removed)?;
+
         let caller = Caller::Client { client_id: client.id.clone() };
         request.extensions_mut().insert(caller);
         let connection = TcpConnectInfo { local_addr: None, remote_addr: info.remote_addr };
         request.extensions_mut().insert(connection);
+
         let path = request.uri().path();
         if !self.router.is_node_service(path) {
             return Ok(());
         }
-        let unknown = || Status::unimplemented(format!("unknown method {path}"));
-        let result = required_role(path).ok_or_else(unknown)?.check_client(&client, path);
-        result.inspect_err(|denial| self.router.audit_denial(request, denial))
+
+        let Some(role) = required_role(path) else {
+            return Err(Status::unimplemented(format!("unknown method {path}")));
+        };
+        let result = role.check_client(&client, path);
+        if let Err(denial) = &result {
+            self.router.audit_denial(request, denial);
+        }
+        result
     }
+}
+
+fn client_removed() -> Status {
+    Status::permission_denied("this client was removed from the swarm")
 }
 
 impl Service<Request<Body>> for ClientService {

@@ -64,9 +64,11 @@ impl ClusterPort {
 
     /// Serves connections until canceled, then waits for them to drain.
     pub async fn serve(self, listener: TcpListener) {
-        let (port, connections) = (Arc::new(self), TaskTracker::new());
+        let port = Arc::new(self);
+        let connections = TaskTracker::new();
         let handshakes =
             port.budgets.connection_limit("handshake", MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS);
+
         while let Some(accepted) = port.cancel.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((tcp, remote)) => {
@@ -81,6 +83,7 @@ impl ClusterPort {
                 }
             }
         }
+
         drop(listener);
         connections.close();
         connections.wait().await;
@@ -96,6 +99,7 @@ impl ClusterPort {
         let Some(connection) = handshake.await.flatten() else { return };
         let info = connection.info().clone();
         let evicted = info.evicted().clone();
+
         // The manager list may change while the connection is open, so the connection's budget depends only on the
         // certificate. Each request's budget is selected with the current list.
         let peer = callers::peer_caller(info.caller(), remote, &SessionState::default());
@@ -103,6 +107,7 @@ impl ClusterPort {
         let http2 =
             Http2Server { account, keepalive: Some(KEEPALIVE), cancel: self.cancel.clone() };
         let serving = http2.serve(connection, move |request| self.handle_request(&info, request));
+
         // Handle eviction outside the budget, because a throttled connection would detect it late and hold its memory
         // until then.
         evicted.run_until_cancelled(serving).await;
@@ -115,14 +120,21 @@ impl ClusterPort {
         permit: Permit<IpAddr>,
     ) -> Option<LimitedConnection> {
         let _ = tcp.set_nodelay(true);
+
         let credentials = self.credentials.clone();
         let account = self.budgets.account(Caller::from_address(Tier::Handshake, remote.ip()));
         let handshake = account.run(async move { Connection::accept(&credentials, tcp).await });
+
         // The client retries if its handshake is evicted.
-        let connection = permit.activity.evicted.run_until_cancelled(handshake).await??;
-        let connection = connection
-            .inspect_err(|error| tracing::debug!(%remote, %error, "TLS handshake failed"));
-        let admitted = self.connection_limits.admit(connection.ok()?, remote);
+        let connection = match permit.activity.evicted.run_until_cancelled(handshake).await?? {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::debug!(%remote, %error, "TLS handshake failed");
+                return None;
+            }
+        };
+
+        let admitted = self.connection_limits.admit(connection, remote);
         if admitted.is_none() {
             tracing::debug!(%remote, "rejected connection: too many open connections");
         }
@@ -140,6 +152,7 @@ impl ClusterPort {
     ) -> impl Future<Output = Response<Body>> + Send + use<> {
         request.extensions_mut().insert(info.clone());
         let router = self.router.lock().clone();
+
         match callers::request_owner(info.caller(), self.peer_caller(info), &mut request) {
             BudgetOwner::Forwarded(caller) if caller.tier.pool() != Pool::Cluster => {
                 // The connection carries requests that a manager forwards for its users. Their budgets limit the number

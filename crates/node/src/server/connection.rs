@@ -53,6 +53,7 @@ impl ConnectionLimits {
     /// Applies the connection limits and timeouts to `connection`. Returns `None` if too many connections of this kind are open.
     pub fn admit(&self, connection: Connection, remote: SocketAddr) -> Option<LimitedConnection> {
         let caller = connection.connect_info();
+        // The permits of the two limits have different types, and only need to be dropped.
         let (permit, activity, lifetime): (Box<dyn Any + Send>, _, _) = match &caller {
             Caller::Node { node_id, .. } => {
                 let permit = self.nodes.acquire(node_id.clone())?;
@@ -65,6 +66,7 @@ impl ConnectionLimits {
                 (Box::new(permit), activity, Some(ANONYMOUS_LIFETIME))
             }
         };
+
         let expiry = ConnectionExpiry::new(activity.clone(), lifetime);
         let permit = Arc::new(Mutex::new(Some(permit)));
         let info = ConnectionInfo { caller, remote, activity, permit };
@@ -107,8 +109,10 @@ impl ConnectionInfo {
     /// records the completion of the response on drop.
     pub fn start_request(self, extensions: &mut Extensions) -> Option<RequestGuard> {
         self.activity.mark_busy();
+
         let remote_addr = Some(self.remote);
         extensions.insert(TcpConnectInfo { local_addr: None, remote_addr });
+
         let is_node = matches!(self.caller, Caller::Node { .. });
         extensions.insert(self.caller);
         (!is_node).then_some(RequestGuard(self.activity))
@@ -128,8 +132,9 @@ impl Drop for RequestGuard {
 struct ConnectionExpiry {
     activity: Activity,
     evicted: Pin<Box<WaitForCancellationFutureOwned>>,
+    /// Expires first at the timeout for the first request, and then at the end of the lifetime.
     timer: Option<Pin<Box<Sleep>>>,
-    /// Lifetime remaining after the first-request timeout, or `None` if unlimited.
+    /// Lifetime remaining after `timer` expires, or `None` if unlimited.
     remaining_lifetime: Option<Duration>,
 }
 
@@ -147,11 +152,13 @@ impl ConnectionExpiry {
         if self.evicted.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
+
         while let Some(timer) = &mut self.timer {
             std::task::ready!(timer.as_mut().poll(cx));
             if !self.activity.has_requested() {
                 return Poll::Ready(());
             }
+
             match self.remaining_lifetime.take() {
                 Some(Duration::ZERO) => return Poll::Ready(()),
                 Some(remaining) => {

@@ -27,6 +27,12 @@ const SCALAR_BYTES: usize = 8;
 /// Allowance for spare capacity, because a growing `Vec` doubles its capacity.
 const GROWTH_FACTOR: usize = 2;
 
+/// Protobuf wire types, which are stored in the low three bits of a field's key.
+const WIRE_VARINT: usize = 0;
+const WIRE_FIXED_64: usize = 1;
+const WIRE_LENGTH_DELIMITED: usize = 2;
+const WIRE_FIXED_32: usize = 5;
+
 /// Message descriptors by their full names.
 type Descriptors = HashMap<String, DescriptorProto>;
 
@@ -34,12 +40,15 @@ type Descriptors = HashMap<String, DescriptorProto>;
 static SCHEMA: LazyLock<HashMap<String, HashMap<usize, FieldLayout>>> = LazyLock::new(|| {
     let mut descriptors = Descriptors::new();
     add_descriptors(&mut descriptors, PACKAGE, &swarm_rpc::schema::messages());
+
     let mut schema = HashMap::new();
     for (name, message) in &descriptors {
-        let fields = message.field.iter();
-        let fields =
-            fields.map(|field| (field.number() as usize, FieldLayout::new(&descriptors, field)));
-        schema.insert(name.clone(), fields.collect());
+        let fields = message
+            .field
+            .iter()
+            .map(|field| (field.number() as usize, FieldLayout::new(&descriptors, field)))
+            .collect();
+        schema.insert(name.clone(), fields);
     }
     schema
 });
@@ -79,14 +88,18 @@ fn value_size(descriptors: &Descriptors, field: &FieldDescriptorProto, depth: us
     if !matches!(field.r#type(), Type::Message | Type::String | Type::Bytes) {
         return SCALAR_BYTES;
     }
-    let Some(message) = descriptors.get(field.type_name()).filter(|_| depth > 0) else {
-        return COLLECTION_INLINE_BYTES;
+
+    let message = match descriptors.get(field.type_name()) {
+        Some(message) if depth > 0 => message,
+        // Strings and bytes have no descriptor. The depth limit ends recursive message types.
+        _ => return COLLECTION_INLINE_BYTES,
     };
-    let size = |inner: &FieldDescriptorProto| match inner.label() {
+
+    let sizes = message.field.iter().map(|inner| match inner.label() {
         Label::Repeated => COLLECTION_INLINE_BYTES,
         Label::Optional | Label::Required => value_size(descriptors, inner, depth - 1),
-    };
-    message.field.iter().map(size).sum()
+    });
+    sizes.sum()
 }
 
 /// Returns the request message fields for the RPC at `path`, or `None` if its service is not checked.
@@ -101,21 +114,30 @@ fn estimate_decoded_size(
     mut data: &[u8],
     depth: usize,
 ) -> Option<usize> {
-    let (depth, mut total) = (depth.checked_sub(1)?, 0);
+    let depth = depth.checked_sub(1)?;
+
+    let mut total = 0;
     while !data.is_empty() {
+        // A length delimiter is a varint, so its decoder also reads keys and integers.
         let key = prost::decode_length_delimiter(&mut data).ok()?;
-        let (number, wire_type) = (key >> 3, key & 7);
-        let length = match wire_type {
-            0 => prost::decode_length_delimiter(&mut data).map(|_| 0).ok()?,
-            1 => 8,
-            2 => prost::decode_length_delimiter(&mut data).ok()?,
-            5 => 4,
+        let number = key >> 3;
+        let length = match key & 0b111 {
+            WIRE_VARINT => {
+                prost::decode_length_delimiter(&mut data).ok()?;
+                0
+            }
+            WIRE_FIXED_64 => 8,
+            WIRE_LENGTH_DELIMITED => prost::decode_length_delimiter(&mut data).ok()?,
+            WIRE_FIXED_32 => 4,
             _ => return None,
         };
         let (value, remaining) = data.split_at_checked(length)?;
         data = remaining;
+
         let Some(field) = fields.get(&number) else { continue };
-        total += field.element_bytes * if field.is_packed { length.max(1) } else { 1 };
+        // Each element of a packed field takes at least one byte on the wire.
+        let max_elements = if field.is_packed { length.max(1) } else { 1 };
+        total += field.element_bytes * max_elements;
         if let Some(nested) = SCHEMA.get(&field.type_name) {
             total += estimate_decoded_size(nested, value, depth)?;
         }
@@ -129,8 +151,10 @@ async fn read_message(mut body: Body) -> Result<Vec<u8>, Status> {
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         buffer.extend_from_slice(&data);
-        if let [_, a, b, c, d, ..] = buffer[..]
-            && buffer.len() - PREFIX_LEN > u32::from_be_bytes([a, b, c, d]) as usize
+
+        // Data beyond the length in the prefix belongs to a second message.
+        if let Some(&[_compressed, ref length @ ..]) = buffer.first_chunk::<PREFIX_LEN>()
+            && buffer.len() - PREFIX_LEN > u32::from_be_bytes(*length) as usize
         {
             return Err(Status::invalid_argument("expected a single request message"));
         }
@@ -150,13 +174,16 @@ pub async fn reserve(
     // Anonymous calls to these services are denied before they are decoded.
     let is_exempt =
         account.caller().tier == Tier::Anonymous || account.limits().request_bytes == usize::MAX;
-    let fields = if is_exempt { None } else { request_fields(request.uri().path()) };
-    let Some(fields) = fields else { return Ok((request, None)) };
+    if is_exempt {
+        return Ok((request, None));
+    }
+    let Some(fields) = request_fields(request.uri().path()) else { return Ok((request, None)) };
+
     let (head, body) = request.into_parts();
     let buffer = read_message(body).await?;
-    let bytes =
-        estimate_decoded_size(fields, buffer.get(PREFIX_LEN..).unwrap_or_default(), MAX_DEPTH)
-            .ok_or_else(|| Status::invalid_argument("the request message is malformed"))?;
+    let message = buffer.get(PREFIX_LEN..).unwrap_or_default();
+    let bytes = estimate_decoded_size(fields, message, MAX_DEPTH)
+        .ok_or_else(|| Status::invalid_argument("the request message is malformed"))?;
     let reservation = account.reserve_request_bytes(bytes)?;
     let body = Body::new(Full::new(Bytes::from(buffer)));
     Ok((Request::from_parts(head, body), Some(reservation)))

@@ -68,14 +68,19 @@ impl Http2Server {
             let response = handler(request.map(Body::new));
             async move { Ok::<_, Infallible>(response.await) }
         });
-        let (builder, cancel) = (self.builder(), self.cancel);
+
+        let builder = self.builder();
+        let cancel = self.cancel;
         let serving = async move {
             let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+
             let mut result = cancel.run_until_cancelled(connection.as_mut()).await;
             if result.is_none() {
+                // The server is stopping: let the requests in progress finish.
                 connection.as_mut().graceful_shutdown();
                 result = timeout(DRAIN_TIMEOUT, connection).await.ok();
             }
+
             if let Some(Err(error)) = result {
                 tracing::debug!(%error, "gRPC connection failed");
             }
@@ -89,8 +94,10 @@ impl Http2Server {
         if let Some(Keepalive { interval, timeout }) = self.keepalive {
             builder.keep_alive_interval(interval).keep_alive_timeout(timeout);
         }
+
         let max_requests = u32::try_from(self.account.limits().requests).ok();
         builder.max_concurrent_streams(max_requests.and_then(|max| max.checked_add(EXTRA_STREAMS)));
+
         let tier = self.account.caller().tier;
         if matches!(tier, Tier::Anonymous | Tier::ReadOnly) {
             builder
@@ -103,6 +110,7 @@ impl Http2Server {
             builder.max_concurrent_streams(MAX_ANONYMOUS_STREAMS);
             builder.max_header_list_size(MAX_ANONYMOUS_HEADER_BYTES);
         }
+
         builder
     }
 }
@@ -129,9 +137,11 @@ where
             Ok(reserved) => reserved,
             Err(status) => return status.into_http::<Body>(),
         };
+
         let Ok(response) = service.oneshot(request).await;
         response
     });
+
     match result.await {
         Ok(response) => response.map(Body::new),
         Err(exceeded) => Status::from(exceeded).into_http(),
@@ -153,17 +163,22 @@ pub async fn relay(
         if head_sender.send((head, body.is_end_stream())).is_err() {
             return;
         }
+
+        // Reserve the slot first, so that the body is polled only when a frame can be relayed.
         while let Ok(slot) = sender.reserve().await {
             let Some(frame) = body.frame().await else { return };
             slot.send(frame);
         }
     }));
+
     match head.await {
         // A status in the headers is only valid without a body.
         Ok((head, true)) => Response::from_parts(head, Body::empty()),
         Ok((head, false)) => {
+            // The stream owns the task's handle, so dropping the response aborts the task.
             let frames = stream::unfold((frames, task), |(mut frames, task)| async move {
-                Some((frames.recv().await?, (frames, task)))
+                let frame = frames.recv().await?;
+                Some((frame, (frames, task)))
             });
             Response::from_parts(head, Body::new(StreamBody::new(frames)))
         }

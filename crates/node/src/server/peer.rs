@@ -34,9 +34,11 @@ impl Peer {
 /// Identifies the process that opened `stream`.
 pub async fn identify(engine: &Engine, stream: &UnixStream) -> Peer {
     let host = Peer { container: None, access: DockerSocket::Full };
+
     // A missing or zero PID indicates a process outside the daemon's PID namespace. Container processes are always inside it.
     let pid = stream.peer_cred().ok().and_then(|peer| peer.pid()).filter(|pid| *pid > 0);
     let Some(pid) = pid else { return host };
+
     match engine.find_by_pid(pid).await {
         // If the process is still alive after the lookup, its PID cannot have been reused.
         Ok(None) if !has_exited(stream) => host,
@@ -56,6 +58,7 @@ fn has_exited(stream: impl AsFd) -> bool {
         Err(Errno::ENOPROTOOPT) => return false,
         Err(_) => return true,
     };
+
     // A pidfd becomes readable when the process exits.
     let mut fds = [PollFd::new(process.as_fd(), PollFlags::POLLIN)];
     poll(&mut fds, PollTimeout::ZERO) != Ok(0)
@@ -63,10 +66,10 @@ fn has_exited(stream: impl AsFd) -> bool {
 
 /// Returns the container's socket access level. Containers with full access have no label.
 fn container_access(container: &ContainerState) -> DockerSocket {
-    let label = container.labels().get(docker_socket::LABEL);
-    label.map_or(DockerSocket::Full, |label| {
-        docker_socket::parse(label).unwrap_or(DockerSocket::Off)
-    })
+    match container.labels().get(docker_socket::LABEL) {
+        Some(label) => docker_socket::parse(label).unwrap_or(DockerSocket::Off),
+        None => DockerSocket::Full,
+    }
 }
 
 #[cfg(test)]

@@ -85,13 +85,12 @@ impl Router {
         node_prefixes: &[&'static str],
         manager_routes: ManagerRoutes,
     ) -> Self {
-        let (metrics, main_runtime) = (RpcMetrics::default(), Handle::current());
         Self {
             node_routes,
             node_prefixes: node_prefixes.into(),
             manager_routes,
-            metrics,
-            main_runtime,
+            metrics: RpcMetrics::default(),
+            main_runtime: Handle::current(),
             audit: None,
         }
     }
@@ -130,37 +129,48 @@ impl Service<Request<Body>> for Router {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let connection = request.extensions_mut().remove::<ConnectionInfo>();
-        let guard = connection.and_then(|c| c.start_request(request.extensions_mut()));
+        let guard =
+            connection.and_then(|connection| connection.start_request(request.extensions_mut()));
+
         let (target, audit) = if self.is_node_service(request.uri().path()) {
             (Ok(self.node_routes.clone()), self.audit.clone())
         } else {
             (self.manager_routes.get(), None)
         };
-        let (metrics, path, start) =
-            (self.metrics.clone(), normalize_path(request.uri().path()), Instant::now());
+
+        let metrics = self.metrics.clone();
+        let path = normalize_path(request.uri().path());
+        let start = Instant::now();
+
         // Calls such as `Init` and `Join` spawn the tasks of the agent and the manager, which must not run on an API pool.
         let is_membership_call = path.starts_with(NODE_CONTROL_PREFIX)
             && required_role(path) == Some(RequiredRole::LocalRoot);
         let runtime = is_membership_call.then(|| self.main_runtime.clone());
+
         Box::pin(async move {
             let audit_event = match audit {
                 Some(audit) => audit.begin(&mut request).await,
                 None => None,
             };
+
             let response = match (target, runtime) {
                 (Ok(routes), None) => routes.oneshot(request).await?,
                 (Ok(routes), Some(runtime)) => {
-                    match AbortOnDropHandle::new(runtime.spawn(routes.oneshot(request))).await {
+                    let task = AbortOnDropHandle::new(runtime.spawn(routes.oneshot(request)));
+                    match task.await {
                         Ok(response) => response?,
                         Err(error) => Status::internal(error.to_string()).into_http(),
                     }
                 }
                 (Err(status), _) => status.into_http(),
             };
+
             if let Some(event) = audit_event {
                 event.finish(&response);
             }
             metrics.record(path, &response, start.elapsed());
+
+            // The body owns the guard, so the connection is busy until the response is sent.
             let Some(guard) = guard else { return Ok(response) };
             Ok(response.map(|body| {
                 Body::new(body.map_frame(move |frame| {

@@ -21,7 +21,7 @@ use tokio::net::UnixStream;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::Shutdown;
@@ -59,9 +59,11 @@ pub async fn run(
     cancel: CancellationToken,
 ) -> Result<()> {
     ensure!(Uid::effective().is_root(), "'swarmd shutdown' must be run as root");
+
     let stop = stop_containers(args, config, budgets, cancel.clone());
     let last = cancel.run_until_cancelled(stop).await.context("interrupted by a signal")??;
     cancel.cancel();
+
     let count = last.running_containers;
     ensure!(count == 0, "failed to stop {count} container(s): see the log of swarmd");
     tracing::info!("all containers are stopped");
@@ -78,18 +80,21 @@ async fn stop_containers(
     if !recorded.is_empty() {
         args.state_dir = OsStr::from_bytes(&recorded).into();
     }
+
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         service_manager::extend_timeout(TIMEOUT_EXTENSION);
         if let Some(last) = stop_through_daemon(&args.host).await? {
             return Ok(last);
         }
+
         if !args.run_dir.exists() {
             // No daemon has run since the host booted, or it uses another directory.
             let run_dir = args.run_dir.display();
             tracing::warn!(%run_dir, "found no containers: the run directory does not exist");
             return Ok(ShutdownProgress::default());
         }
+
         // A daemon that is starting or exiting holds the lock but does not listen.
         let dir = args.state_dir.clone();
         let is_free = spawn_blocking(move || lock_state_dir(&dir).is_ok()).await?;
@@ -98,16 +103,18 @@ async fn stop_containers(
         }
         sleep(RETRY_DELAY).await;
     }
+
     stop_directly(args, config, budgets, cancel).await
 }
 
 /// Returns the daemon's last progress report, or `None` if there is no daemon that can complete the shutdown.
 async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
-    let socket = socket_path(host).map_err(anyhow::Error::msg)?;
+    let socket = socket_path(host)?;
     let Some(pid) = daemon_pid(&socket).await? else { return Ok(None) };
+
     let request = async {
-        let channel = async { Endpoint::new(host.to_owned())?.connect().await }.await;
-        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        let channel =
+            connect(host).await.map_err(|error| Status::unavailable(error.to_string()))?;
         NodeControlClient::new(channel).prepare_shutdown(PrepareShutdownRequest {}).await
     };
     let result = match timeout(RESPONSE_TIMEOUT, request).await {
@@ -115,11 +122,13 @@ async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
         Ok(Err(status)) => Err(status),
         Err(_) => Err(no_response()),
     };
+
     match result {
         Ok(last) => return Ok(Some(last)),
         Err(status) if status.code() == Code::PermissionDenied => bail!("{}", status.message()),
         Err(status) => tracing::warn!(error = status.message(), "the daemon failed; killing it"),
     }
+
     // The daemon holds the lock of the state directory. If it has exited, its PID may belong to another process.
     if pid > 0 && daemon_pid(&socket).await? == Some(pid) {
         kill(Pid::from_raw(pid), Signal::SIGKILL).context("failed to kill the daemon")?;
@@ -127,11 +136,17 @@ async fn stop_through_daemon(host: &str) -> Result<Option<ShutdownProgress>> {
     Ok(None)
 }
 
+async fn connect(host: &str) -> Result<Channel, tonic::transport::Error> {
+    Endpoint::new(host.to_owned())?.connect().await
+}
+
 /// Returns the PID of the process that listens on the socket, which is 0 if it is in another PID namespace.
 async fn daemon_pid(socket: &Path) -> Result<Option<i32>> {
     match UnixStream::connect(socket).await {
         Ok(stream) => Ok(Some(stream.peer_cred()?.pid().unwrap_or_default())),
-        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
+        Err(error)
+            if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) =>
+        {
             Ok(None)
         }
         Err(error) => Err(error).with_context(|| format!("failed to connect to {socket:?}")),
@@ -148,10 +163,13 @@ async fn stop_directly(
     tracing::info!("the daemon is not running; stopping its containers directly");
     service_manager::extend_timeout(TIMEOUT_EXTENSION);
     let host = Host::open(args, config, budgets, cancel.clone()).await?;
+
     // Plugins must be registered to unmount their volumes.
     let Args { state_dir, run_dir, .. } = &host.args;
-    let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone()).await;
-    let plugins = plugins.context("failed to load plugins")?;
+    let plugins = Plugins::open(host.engine.clone(), state_dir, run_dir, cancel.clone())
+        .await
+        .context("failed to load plugins")?;
+
     let containers = Containers::new(ContainersConfig {
         engine: host.engine.clone(),
         sandboxes: host.network.sandboxes.clone(),
@@ -169,8 +187,11 @@ async fn follow(
     let mut logged_count = 0;
     loop {
         service_manager::extend_timeout(TIMEOUT_EXTENSION);
-        let next = timeout(RESPONSE_TIMEOUT, reports.next()).await;
-        let report = next.ok().flatten().ok_or_else(no_response)??;
+        let Ok(Some(report)) = timeout(RESPONSE_TIMEOUT, reports.next()).await else {
+            return Err(no_response());
+        };
+        let report = report?;
+
         if report.finished {
             return Ok(report);
         }

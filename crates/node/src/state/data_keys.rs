@@ -30,12 +30,14 @@ impl DataKeyFile {
     /// Reads the key file. Returns `None` if it does not exist.
     pub fn read(vault: &Vault) -> Result<Option<Self>, VaultError> {
         let Some(bytes) = vault.read(FILE)? else { return Ok(None) };
-        let parsed = bytes.split_first_chunk::<EPOCH_BYTES>().and_then(|(epoch, keys)| {
-            let keys = DataKeys::from_bytes(keys)?;
-            Some(Self { epoch: u64::from_le_bytes(*epoch), keys })
-        });
-        let message = || format!("{FILE}: invalid key file of {} bytes", bytes.len());
-        parsed.map(Some).ok_or_else(|| VaultError::Corrupt(message()))
+
+        if let Some((epoch, keys)) = bytes.split_first_chunk::<EPOCH_BYTES>()
+            && let Some(keys) = DataKeys::from_bytes(keys)
+        {
+            Ok(Some(Self { epoch: u64::from_le_bytes(*epoch), keys }))
+        } else {
+            Err(VaultError::Corrupt(format!("{FILE}: invalid key file of {} bytes", bytes.len())))
+        }
     }
 
     /// Creates the key file with an initial key.
@@ -54,6 +56,7 @@ impl DataKeyFile {
         if self.epoch >= epoch {
             return Ok(None);
         }
+
         let new_key = generate_key()?;
         Self { epoch, keys: self.keys.with_new_key(*new_key) }.write(vault)?;
         Ok(Some(new_key))

@@ -12,16 +12,18 @@ pub fn read(path: &Path) -> io::Result<Option<Zeroizing<Vec<u8>>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(Zeroizing::new(bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+        Err(error) => Err(with_path(&error, path)),
     }
 }
 
 /// Atomically replaces `dir/name`, creating the directory if necessary.
 pub fn write(dir: &Path, name: &str, data: &[u8]) -> io::Result<()> {
     let path = dir.join(name);
-    let result =
-        fs::create_dir_all(dir).and_then(|()| swarm_disk::write_atomic(&path, 0o600, data));
-    result
-        .map(drop)
-        .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+    fs::create_dir_all(dir).map_err(|error| with_path(&error, &path))?;
+    swarm_disk::write_atomic(&path, 0o600, data).map_err(|error| with_path(&error, &path))?;
+    Ok(())
+}
+
+fn with_path(error: &io::Error, path: &Path) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -53,44 +53,52 @@ impl RequestedAddresses {
 
     /// Fills empty fields from `other`.
     pub fn with_fallback(self, other: &Self) -> Self {
-        let or = |text: String, other: &str| if text.is_empty() { other.to_owned() } else { text };
         Self {
-            listen: or(self.listen, &other.listen),
-            advertise: or(self.advertise, &other.advertise),
-            data_path: or(self.data_path, &other.data_path),
+            listen: non_empty_or(self.listen, &other.listen),
+            advertise: non_empty_or(self.advertise, &other.advertise),
+            data_path: non_empty_or(self.data_path, &other.data_path),
         }
     }
+}
+
+fn non_empty_or(text: String, fallback: &str) -> String {
+    if text.is_empty() { fallback.to_owned() } else { text }
 }
 
 impl Settings {
     /// Loads the settings from `dir`. Returns `None` if there are none.
     pub fn load(dir: &Path) -> io::Result<Option<Self>> {
-        let load_error = match Self::load_file(&dir.join(FILE)) {
+        let path = dir.join(FILE);
+        let load_error = match Self::load_file(&path) {
             Ok(Some(settings)) => return Ok(Some(settings)),
             Ok(None) => None,
             Err(error) => Some(error),
         };
-        match (Self::load_file(&dir.join(BACKUP_FILE)), load_error) {
-            (Ok(Some(settings)), load_error) => {
-                let path = dir.join(FILE);
-                let reason =
-                    load_error.map_or_else(|| "file is missing".to_owned(), |e| e.to_string());
-                tracing::warn!(
-                    path = %path.display(), reason,
-                    "restored node settings from backup"
-                );
-                settings.save(dir)?;
-                Ok(Some(settings))
-            }
-            (_, Some(error)) | (Err(error), None) => Err(error),
-            (Ok(None), None) => Ok(None),
-        }
+
+        let backup = Self::load_file(&dir.join(BACKUP_FILE));
+        let Ok(Some(settings)) = backup else {
+            // If both files are unusable, report the error of the primary one.
+            return match load_error {
+                Some(error) => Err(error),
+                None => backup,
+            };
+        };
+
+        let reason = match load_error {
+            Some(error) => error.to_string(),
+            None => "file is missing".to_owned(),
+        };
+        tracing::warn!(path = %path.display(), reason, "restored node settings from backup");
+        settings.save(dir)?;
+        Ok(Some(settings))
     }
 
     fn load_file(path: &Path) -> io::Result<Option<Self>> {
         let Some(bytes) = file::read(path)? else { return Ok(None) };
-        let corrupt = |e| io::Error::other(format!("{} is corrupt: {e}", path.display()));
-        serde_json::from_slice(&bytes).map(Some).map_err(corrupt)
+        match serde_json::from_slice(&bytes) {
+            Ok(settings) => Ok(Some(settings)),
+            Err(error) => Err(io::Error::other(format!("{} is corrupt: {error}", path.display()))),
+        }
     }
 
     /// Writes the settings and their backup to `dir`.

@@ -63,6 +63,13 @@ struct State {
     rotating: bool,
 }
 
+impl State {
+    /// Returns the lock key that wraps new secrets, or `None` if autolock is disabled.
+    fn current_lock_key(&self) -> Option<&WrapKey> {
+        self.autolock.as_ref()?.lock_keys.first()
+    }
+}
+
 /// Secret storage in the node's cluster directory.
 pub struct Vault {
     dir: PathBuf,
@@ -74,8 +81,12 @@ pub struct Vault {
 impl Vault {
     /// Creates a vault that stores the files `secret_names` in `dir` and the node identity in `identity_dir`.
     pub fn new(dir: &Path, identity_dir: &Path, secret_names: &'static [&'static str]) -> Self {
-        let (dir, identity_dir) = (dir.to_owned(), identity_dir.to_owned());
-        Self { dir, identity_dir, secret_names, state: Mutex::default() }
+        Self {
+            dir: dir.to_owned(),
+            identity_dir: identity_dir.to_owned(),
+            secret_names,
+            state: Mutex::default(),
+        }
     }
 
     /// Returns whether any secret requires the unlock key to be read.
@@ -92,6 +103,7 @@ impl Vault {
         for name in self.secret_names {
             self.read_with_keys(name, keys)?;
         }
+
         match Identity::load_locked(&self.identity_dir, keys)? {
             Some(StoredIdentity::Locked(_)) => Err(VaultError::Locked),
             _ => Ok(()),
@@ -106,6 +118,7 @@ impl Vault {
             VaultError::Locked => VaultError::InvalidKey,
             other => other,
         })?;
+
         let autolock = Some(AutolockKeys { unlock_key: key.clone(), lock_keys });
         *self.state.lock() = State { autolock, rotating: file.rotating };
         Ok(())
@@ -117,14 +130,16 @@ impl Vault {
         key: &UnlockKey,
     ) -> Result<Vec<WrapKey>, VaultError> {
         let wrap_key = WrapKey::from(key);
-        let unwrap = |text: &String| {
+
+        let mut lock_keys = Vec::new();
+        for text in &file.keys {
             let wrapped = from_hex(text).ok_or_else(|| self.corrupt_error())?;
             let plain = wrap_key
                 .unwrap_secret(LOCK_CONTEXT, &wrapped)
                 .map_err(|_| VaultError::InvalidKey)?;
-            WrapKey::from_slice(&plain).ok_or_else(|| self.corrupt_error())
-        };
-        file.keys.iter().map(unwrap).collect()
+            lock_keys.push(WrapKey::from_slice(&plain).ok_or_else(|| self.corrupt_error())?);
+        }
+        Ok(lock_keys)
     }
 
     fn corrupt_error(&self) -> VaultError {
@@ -140,6 +155,7 @@ impl Vault {
         let Some(bytes) = read(&self.dir.join(LOCK_KEYS_FILE))? else {
             return Ok(LockKeysFile::default());
         };
+
         match serde_json::from_slice(&bytes) {
             Ok(file) => Ok(file),
             Err(_) if self.is_locked()? => Err(self.corrupt_error()),
@@ -155,6 +171,7 @@ impl Vault {
         }
     }
 
+    /// Replaces the lock key file. `lock` is the unlock key and the lock keys that it wraps.
     fn write_lock_keys_file(
         &self,
         version: u64,
@@ -168,6 +185,7 @@ impl Vault {
                 file.keys.push(to_hex(&wrap_key.wrap(LOCK_CONTEXT, key.bytes())?));
             }
         }
+
         let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other)?;
         Ok(write(&self.dir, LOCK_KEYS_FILE, &json)?)
     }
@@ -185,30 +203,50 @@ impl Vault {
         version: u64,
         unlock_key: Option<&UnlockKey>,
     ) -> Result<(), VaultError> {
-        let old_keys: Vec<WrapKey> = self.lock_keys();
-        let unchanged = {
-            let state = self.state.lock();
-            state.autolock.as_ref().map(|l| &l.unlock_key) == unlock_key && !state.rotating
-        };
-        if unchanged {
-            return self.write_lock_keys_file(version, unlock_key.map(|u| (u, &*old_keys)), false);
+        let old_keys = self.lock_keys();
+        if self.is_applied(unlock_key) {
+            let lock = unlock_key.map(|unlock_key| (unlock_key, old_keys.as_slice()));
+            return self.write_lock_keys_file(version, lock, false);
         }
+
         let Some(unlock_key) = unlock_key else {
+            // Keep the lock keys on disk until no secret needs them.
             self.rewrap_secrets(None, &old_keys)?;
             self.write_lock_keys_file(version, None, false)?;
             *self.state.lock() = State::default();
             return Ok(());
         };
+
+        // Store the new lock key together with the old ones before it wraps anything. If the daemon
+        // crashes while it rewraps the secrets, each of them is still readable with one of the
+        // keys.
         let new_key = WrapKey::generate()?;
         let all_keys: Vec<WrapKey> = std::iter::once(new_key.clone()).chain(old_keys).collect();
-        let old_version = self.version()?;
-        self.write_lock_keys_file(old_version, Some((unlock_key, &all_keys)), true)?;
-        let lock = |lock_keys| Some(AutolockKeys { unlock_key: unlock_key.clone(), lock_keys });
-        *self.state.lock() = State { autolock: lock(all_keys.clone()), rotating: true };
+        self.store_lock_keys(self.version()?, unlock_key, all_keys.clone(), true)?;
+
         self.rewrap_secrets(Some(&new_key), &all_keys)?;
-        let new_keys = vec![new_key];
-        self.write_lock_keys_file(version, Some((unlock_key, &new_keys)), false)?;
-        *self.state.lock() = State { autolock: lock(new_keys), rotating: false };
+        self.store_lock_keys(version, unlock_key, vec![new_key], false)
+    }
+
+    /// Returns whether all secrets are already protected by `unlock_key`, or by none.
+    fn is_applied(&self, unlock_key: Option<&UnlockKey>) -> bool {
+        let state = self.state.lock();
+        let current = state.autolock.as_ref().map(|autolock| &autolock.unlock_key);
+        current == unlock_key && !state.rotating
+    }
+
+    /// Writes the lock keys to disk, and then starts to use them.
+    fn store_lock_keys(
+        &self,
+        version: u64,
+        unlock_key: &UnlockKey,
+        lock_keys: Vec<WrapKey>,
+        rotating: bool,
+    ) -> Result<(), VaultError> {
+        self.write_lock_keys_file(version, Some((unlock_key, &lock_keys)), rotating)?;
+
+        let autolock = AutolockKeys { unlock_key: unlock_key.clone(), lock_keys };
+        *self.state.lock() = State { autolock: Some(autolock), rotating };
         Ok(())
     }
 
@@ -223,6 +261,7 @@ impl Vault {
                 self.write_with_key(name, &plain, wrap_key)?;
             }
         }
+
         match Identity::load_locked(&self.identity_dir, keys)? {
             Some(StoredIdentity::Unlocked(identity)) => {
                 Ok(identity.save_locked(&self.identity_dir, wrap_key)?)
@@ -233,7 +272,8 @@ impl Vault {
     }
 
     fn lock_keys(&self) -> Vec<WrapKey> {
-        self.state.lock().autolock.as_ref().map(|l| l.lock_keys.clone()).unwrap_or_default()
+        let state = self.state.lock();
+        state.autolock.as_ref().map(|autolock| autolock.lock_keys.clone()).unwrap_or_default()
     }
 
     /// Loads the node identity, without its private key if the key is locked. Returns `None` if there is no identity.
@@ -244,10 +284,7 @@ impl Vault {
     pub fn save_identity(&self, identity: &Identity) -> Result<(), CaError> {
         // Hold the mutex while writing so that a concurrent key change does not miss this file.
         let state = self.state.lock();
-        identity.save_locked(
-            &self.identity_dir,
-            state.autolock.as_ref().and_then(|l| l.lock_keys.first()),
-        )
+        identity.save_locked(&self.identity_dir, state.current_lock_key())
     }
 
     /// Reads a secret. Returns `None` if it does not exist.
@@ -258,7 +295,7 @@ impl Vault {
     /// Writes a secret atomically. The secret is wrapped if autolock is enabled.
     pub fn write(&self, name: &str, plain: &[u8]) -> Result<(), VaultError> {
         let state = self.state.lock();
-        self.write_with_key(name, plain, state.autolock.as_ref().and_then(|l| l.lock_keys.first()))
+        self.write_with_key(name, plain, state.current_lock_key())
     }
 
     /// Deletes a secret. Succeeds if it does not exist.
@@ -276,6 +313,7 @@ impl Vault {
     ) -> Result<Option<Zeroizing<Vec<u8>>>, VaultError> {
         let Some(bytes) = read(&self.dir.join(name))? else { return Ok(None) };
         let Some(wrapped) = bytes.strip_prefix(MAGIC.as_slice()) else { return Ok(Some(bytes)) };
+
         let plain = keys.iter().find_map(|key| key.unwrap_secret(name, wrapped).ok());
         plain.map(Some).ok_or(VaultError::Locked)
     }
@@ -302,10 +340,13 @@ fn to_hex(bytes: &[u8]) -> String {
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-    // Two hex digits form one byte.
-    let byte = |pair: &[u32]| Some((pair.first()? * 16 + pair.get(1)?) as u8);
-    digits?.chunks(2).map(byte).collect()
+    let mut bytes = Vec::new();
+    let mut digits = text.chars();
+    while let Some(high) = digits.next() {
+        let low = digits.next()?;
+        bytes.push((high.to_digit(16)? * 16 + low.to_digit(16)?) as u8);
+    }
+    Some(bytes)
 }
 
 #[cfg(test)]

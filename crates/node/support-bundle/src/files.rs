@@ -34,12 +34,14 @@ impl Files {
 
     /// Adds a JSON array with as many of `objects` as fit.
     pub fn add_list(&mut self, name: &str, objects: impl IntoIterator<Item = impl Serialize>) {
-        let (mut items, mut size) = (Vec::new(), 0);
+        let mut items = Vec::new();
+        let mut size = 0;
         for object in objects {
             let item = match serde_json::to_string_pretty(&object) {
                 Ok(item) => item,
                 Err(error) => return self.omit(name, &error.to_string()),
             };
+
             size += item.len();
             if size > MAX_LIST_SIZE {
                 self.omit(name, &format!("truncated after {} objects", items.len()));
@@ -47,6 +49,7 @@ impl Files {
             }
             items.push(item);
         }
+
         self.add(name, Ok(format!("[{}]\n", items.join(",\n"))));
     }
 

@@ -77,9 +77,10 @@ impl Sources {
         let mut files = Files::default();
         state::add_cluster(&mut files, view, &self.scrubber()?);
 
-        let to_member =
-            |node: &Node| Member { id: node.id.clone(), hostname: node.hostname().to_owned() };
-        let nodes = view.all::<Node>().map(to_member).collect();
+        let nodes = view
+            .all::<Node>()
+            .map(|node| Member { id: node.id.clone(), hostname: node.hostname().to_owned() })
+            .collect();
         Ok(Report { files: files.finish(), nodes })
     }
 

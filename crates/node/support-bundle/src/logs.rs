@@ -34,6 +34,7 @@ pub async fn from_commands() -> Vec<Output> {
     if !logs_to_journal() {
         return vec![("kernel.log", kernel.await)];
     }
+
     let cgroups = tokio::fs::read_to_string("/proc/self/cgroup").await.unwrap_or_default();
     let journal = source::run("journalctl", journal_args(unit_name(&cgroups)));
     let (kernel, journal) = tokio::join!(kernel, journal);
@@ -42,10 +43,12 @@ pub async fn from_commands() -> Vec<Output> {
 
 /// Returns whether standard error is connected to the journal. See systemd.exec(5).
 fn logs_to_journal() -> bool {
-    let stream = std::fs::metadata(STDERR).map(|file| format!("{}:{}", file.dev(), file.ino()));
-    stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM").is_ok_and(|value| value == stream))
+    let Ok(stderr) = std::fs::metadata(STDERR) else { return false };
+    let Ok(journal_stream) = std::env::var("JOURNAL_STREAM") else { return false };
+    journal_stream == format!("{}:{}", stderr.dev(), stderr.ino())
 }
 
+/// Returns the innermost service in the contents of `/proc/self/cgroup`, or the default unit.
 fn unit_name(cgroups: &str) -> &str {
     cgroups.rsplit(['/', '\n']).find(|name| name.ends_with(".service")).unwrap_or(UNIT)
 }
@@ -54,8 +57,10 @@ fn unit_name(cgroups: &str) -> &str {
 /// containers, which the daemon sends to the journal for the `journald` and `syslog` drivers.
 fn journal_args(unit: &str) -> Vec<String> {
     let options = ["--no-pager", "--output=short-iso-precise", "--lines", JOURNAL_LINES];
-    let (output, about) = (format!("_SYSTEMD_UNIT={unit}"), format!("UNIT={unit}"));
-    let matches = [output.as_str(), "_TRANSPORT=stdout", "+", about.as_str(), "_PID=1"];
+
+    let from_unit = format!("_SYSTEMD_UNIT={unit}");
+    let about_unit = format!("UNIT={unit}");
+    let matches = [from_unit.as_str(), "_TRANSPORT=stdout", "+", about_unit.as_str(), "_PID=1"];
     options.into_iter().chain(matches).map(str::to_owned).collect()
 }
 
@@ -65,6 +70,7 @@ fn shims(sources: &Sources) -> String {
     for container in sources.engine.list() {
         let path = container.plan().dir.join("shim.log");
         let log = source::read_tail(&path, MAX_SHIM_LOG_SIZE).unwrap_or_default();
+
         if text.len() > MAX_SHIM_LOGS_SIZE {
             text.push_str("[truncated]\n");
             break;

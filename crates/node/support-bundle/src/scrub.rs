@@ -37,6 +37,7 @@ impl Scrubber {
             size += value.len();
             size <= MAX_VALUES_SIZE
         });
+
         let mut builder = AhoCorasick::builder();
         // The default for few values is a DFA, which takes a kilobyte for each byte.
         builder.kind(Some(AhoCorasickKind::NoncontiguousNFA));
@@ -70,7 +71,10 @@ impl Scrubber {
 /// Replaces each run of overlapping ranges with one placeholder.
 fn replace(text: &str, mut ranges: Vec<Range<usize>>) -> String {
     ranges.sort_by_key(|range| range.start);
-    let (mut output, mut position) = (String::with_capacity(text.len()), 0);
+
+    let mut output = String::with_capacity(text.len());
+    // End of the text that has been copied or replaced.
+    let mut position = 0;
     for range in ranges {
         if range.start >= position {
             output.push_str(&text[position..range.start]);

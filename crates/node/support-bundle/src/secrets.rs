@@ -35,9 +35,12 @@ impl SecretValues {
 
     /// Adds the values that the managers have sent to this node.
     pub fn add_assignments(&mut self, assignments: &Assignments) {
-        let specs = assignments.tasks.values().filter_map(|task| task.spec.as_deref());
-        specs.for_each(|spec| self.add_task(spec));
-        assignments.registry_auths.values().for_each(|auth| self.add_auth(auth));
+        for spec in assignments.tasks.values().filter_map(|task| task.spec.as_deref()) {
+            self.add_task(spec);
+        }
+        for auth in assignments.registry_auths.values() {
+            self.add_auth(auth);
+        }
         for payload in assignments.secrets.values().chain(assignments.configs.values()) {
             self.add_data(payload);
         }
@@ -45,21 +48,33 @@ impl SecretValues {
 
     /// Adds the values in a manager's store.
     pub fn add_cluster(&mut self, view: &View) {
-        view.cluster().into_iter().for_each(|cluster| self.add_cluster_credentials(cluster));
+        if let Some(cluster) = view.cluster() {
+            self.add_cluster_credentials(cluster);
+        }
         for endpoint in view.all::<NotificationTarget>().flat_map(|target| &target.endpoint) {
             self.add_all([&endpoint.url, &endpoint.signing_secret]);
         }
+
         for service in view.all::<Service>() {
             let specs = service.spec.iter().chain(&service.previous_spec);
-            specs.filter_map(|spec| spec.task.as_ref()).for_each(|task| self.add_task(task));
-            service.registry_auth.iter().for_each(|auth| self.add_auth(auth));
+            for task in specs.filter_map(|spec| spec.task.as_ref()) {
+                self.add_task(task);
+            }
+            if let Some(auth) = &service.registry_auth {
+                self.add_auth(auth);
+            }
         }
         // Old tasks can have specs that their service no longer has.
-        let specs = view.all::<Task>().filter_map(|task| task.spec.as_deref());
-        specs.for_each(|spec| self.add_task(spec));
-        let secrets = view.all::<Secret>().filter_map(|secret| Some(&secret.spec.as_ref()?.data));
-        let configs = view.all::<Config>().filter_map(|config| Some(&config.spec.as_ref()?.data));
-        secrets.chain(configs).for_each(|data| self.add_data(data));
+        for spec in view.all::<Task>().filter_map(|task| task.spec.as_deref()) {
+            self.add_task(spec);
+        }
+
+        for spec in view.all::<Secret>().filter_map(|secret| secret.spec.as_ref()) {
+            self.add_data(&spec.data);
+        }
+        for spec in view.all::<Config>().filter_map(|config| config.spec.as_ref()) {
+            self.add_data(&spec.data);
+        }
     }
 
     /// Returns the values, shortest first, because passwords are shorter than files.
@@ -70,20 +85,27 @@ impl SecretValues {
     }
 
     fn add_cluster_credentials(&mut self, cluster: &Cluster) {
-        cluster.registry.iter().flat_map(|r| &r.auth).for_each(|auth| self.add_auth(auth));
-        cluster.registry_caches.iter().flat_map(|c| &c.auth).for_each(|auth| self.add_auth(auth));
-        let registries = cluster.keys.iter().flat_map(|keys| keys.registries.values());
-        self.add_all(registries.map(|state| &state.ca_key_pem));
-        for target in cluster.keys.iter().flat_map(|keys| keys.backup_credentials.values()) {
-            self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
+        for auth in cluster.registry.iter().flat_map(|registry| &registry.auth) {
+            self.add_auth(auth);
         }
-        self.add_all(cluster.keys.iter().flat_map(|k| &k.age_keys).map(|key| &key.private_key));
-        for pem in cluster.keys.iter().flat_map(|keys| keys.signing_keys.values()) {
-            self.add_data(pem.as_bytes());
+        for auth in cluster.registry_caches.iter().flat_map(|cache| &cache.auth) {
+            self.add_auth(auth);
         }
-        for keys in cluster.keys.iter().flat_map(|keys| &keys.certificates) {
-            self.add_all(keys.dns_credentials.values());
+
+        if let Some(keys) = &cluster.keys {
+            self.add_all(keys.registries.values().map(|state| &state.ca_key_pem));
+            for target in keys.backup_credentials.values() {
+                self.add_all([&target.password, &target.access_key_id, &target.secret_access_key]);
+            }
+            self.add_all(keys.age_keys.iter().map(|key| &key.private_key));
+            for pem in keys.signing_keys.values() {
+                self.add_data(pem.as_bytes());
+            }
+            if let Some(certificates) = &keys.certificates {
+                self.add_all(certificates.dns_credentials.values());
+            }
         }
+
         let Some(spec) = &cluster.spec else { return };
         self.add_options(spec.default_log_driver.iter().flat_map(|log| log.options.values()));
         self.add_all(spec.log_export.iter().flat_map(|export| export.headers.values()));
@@ -91,6 +113,7 @@ impl SecretValues {
 
     fn add_task(&mut self, task: &TaskSpec) {
         self.add_options(task.log_driver.iter().flat_map(|driver| driver.options.values()));
+
         let Some(spec) = &task.container else { return };
         self.add_env(&spec.env);
         self.add_all(spec.command.iter().chain(&spec.args));
@@ -107,6 +130,7 @@ impl SecretValues {
         self.add_all(spec.entrypoint.iter().flatten().chain(&spec.cmd));
         self.add_all(spec.healthcheck.iter().flat_map(|check| &check.test));
         self.add_options(spec.log_config.options.values());
+
         for mount in &spec.mounts {
             if let MountKind::Volume { options, .. } = &mount.kind {
                 self.add_options(options.values());
@@ -119,15 +143,14 @@ impl SecretValues {
     }
 
     fn add_env(&mut self, env: &[String]) {
-        env.iter().filter_map(|entry| entry.split_once('=')).for_each(|(_, value)| self.add(value));
+        self.add_assigned_values(env.iter().map(String::as_str));
     }
 
     /// Adds the values of options, and the values within lists such as `username=a,password=b`.
     fn add_options<'a>(&mut self, values: impl Iterator<Item = &'a String>) {
         for value in values {
             self.add(value);
-            let pairs = value.split(',').filter_map(|option| option.split_once('='));
-            pairs.for_each(|(_, value)| self.add(value));
+            self.add_assigned_values(value.split(','));
         }
     }
 
@@ -136,11 +159,20 @@ impl SecretValues {
         let text = std::str::from_utf8(data).unwrap_or_default();
         self.add(text);
         // Each value of a dotenv file can be a separate variable.
-        text.lines().filter_map(|line| line.split_once('=')).for_each(|(_, value)| self.add(value));
+        self.add_assigned_values(text.lines());
+    }
+
+    /// Adds the value of each entry that has the form `NAME=VALUE`.
+    fn add_assigned_values<'a>(&mut self, entries: impl Iterator<Item = &'a str>) {
+        for (_, value) in entries.filter_map(|entry| entry.split_once('=')) {
+            self.add(value);
+        }
     }
 
     fn add_all<'a>(&mut self, values: impl IntoIterator<Item = &'a String>) {
-        values.into_iter().for_each(|value| self.add(value));
+        for value in values {
+            self.add(value);
+        }
     }
 
     fn add(&mut self, value: &str) {
@@ -148,6 +180,7 @@ impl SecretValues {
             if self.size + line.len() > MAX_SIZE || self.values.contains(line) {
                 continue;
             }
+
             self.size += line.len();
             self.values.insert(line.to_owned());
             // Messages quote values in this form.

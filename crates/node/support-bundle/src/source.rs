@@ -27,10 +27,15 @@ pub fn read_tail(path: &Path, limit: u64) -> io::Result<String> {
     if start > 0 {
         file.seek(SeekFrom::Start(start))?;
     }
+
     let mut bytes = Vec::new();
     file.take(limit).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes);
-    let lines = if start > 0 { text.split_once('\n').unwrap_or_default().1 } else { &*text };
+
+    if start == 0 {
+        return Ok(text.into_owned());
+    }
+    let (_partial_line, lines) = text.split_once('\n').unwrap_or_default();
     Ok(lines.to_owned())
 }
 
@@ -39,24 +44,30 @@ pub async fn run(program: &str, args: Vec<impl AsRef<OsStr>>) -> io::Result<Stri
     let mut command = Command::new(program);
     command.args(args).env_clear().env("PATH", SEARCH_PATH).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
+
     let mut child = command
         .spawn()
         .map_err(|error| io::Error::other(format!("failed to run {program}: {error}")))?;
     let stdout = child.stdout.take().ok_or_else(|| io::Error::other("output is not captured"))?;
     let mut stdout = stdout.take(MAX_SIZE);
+
     let read = async {
         let mut bytes = Vec::new();
         stdout.read_to_end(&mut bytes).await?;
+
         let text = String::from_utf8_lossy(&bytes);
         if stdout.limit() == 0 {
-            return Ok(format!("{}\n[truncated]\n", text.rsplit_once('\n').unwrap_or_default().0));
+            let (lines, _partial_line) = text.rsplit_once('\n').unwrap_or_default();
+            return Ok(format!("{lines}\n[truncated]\n"));
         }
+
         let status = child.wait().await?;
         if !status.success() && text.is_empty() {
             return Err(io::Error::other(format!("{program} failed ({status})")));
         }
         Ok(text.into_owned())
     };
+
     timeout(COMMAND_TIMEOUT, read)
         .await
         .map_err(|_| io::Error::other(format!("{program} timed out")))?

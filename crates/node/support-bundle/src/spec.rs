@@ -24,12 +24,15 @@ const PUBLIC_OPTIONS: [&str; 7] =
 
 type Map = BTreeMap<String, String>;
 
+/// Redacts all values except those whose key starts with one of `prefixes`.
 fn keep_values(map: &Map, prefixes: &[&str]) -> Map {
-    let redact = |(key, value): (&String, &String)| {
+    let mut copy = Map::new();
+    for (key, value) in map {
         let is_public = prefixes.iter().any(|prefix| key.starts_with(prefix));
-        (key.clone(), if is_public { value.as_str() } else { REDACTED }.to_owned())
-    };
-    map.iter().map(redact).collect()
+        let value = if is_public { value.as_str() } else { REDACTED };
+        copy.insert(key.clone(), value.to_owned());
+    }
+    copy
 }
 
 /// Redacts label values, which reverse proxies use for password hashes.
@@ -44,15 +47,16 @@ pub fn options(options: &Map) -> Map {
 
 /// Redacts the values of environment variables.
 pub fn env(env: &[String]) -> Vec<String> {
-    let redact = |entry: &String| match entry.split_once('=') {
+    let entries = env.iter().map(|entry| match entry.split_once('=') {
         Some((name, _)) => format!("{name}={REDACTED}"),
         None => REDACTED.to_owned(),
-    };
-    env.iter().map(redact).collect()
+    });
+    entries.collect()
 }
 
+/// Replaces a command line with one placeholder, unless it is empty.
 fn arguments(arguments: &[String]) -> Vec<String> {
-    vec![REDACTED.to_owned(); arguments.len().min(1)]
+    if arguments.is_empty() { Vec::new() } else { vec![REDACTED.to_owned()] }
 }
 
 /// Copies a name and redacts the labels.
@@ -67,13 +71,17 @@ pub fn log_driver(driver: &LogDriver) -> LogDriver {
 
 /// Copies a service without its history and registry credentials.
 pub fn service(service: &Service, scrubber: &Scrubber) -> Service {
-    let (mut update_status, mut job_status) =
-        (service.update_status.clone(), service.job_status.clone());
-    let updates = update_status.iter_mut().flat_map(|s| [&mut s.message, &mut s.reason]);
-    let runs = job_status.iter_mut().flat_map(|status| &mut status.runs);
-    for message in updates.chain(runs.map(|run| &mut run.message)) {
-        *message = scrubber.scrub(message);
+    let mut update_status = service.update_status.clone();
+    if let Some(status) = &mut update_status {
+        status.message = scrubber.scrub(&status.message);
+        status.reason = scrubber.scrub(&status.reason);
     }
+
+    let mut job_status = service.job_status.clone();
+    for run in job_status.iter_mut().flat_map(|status| &mut status.runs) {
+        run.message = scrubber.scrub(&run.message);
+    }
+
     Service {
         id: service.id.clone(),
         meta: service.meta,
@@ -91,9 +99,11 @@ pub fn service(service: &Service, scrubber: &Scrubber) -> Service {
 /// Copies a task and scrubs its error.
 pub fn task(task: &Task, scrubber: &Scrubber) -> Task {
     let mut status = task.status.clone();
-    for message in status.iter_mut().flat_map(|status| [&mut status.message, &mut status.err]) {
-        *message = scrubber.scrub(message);
+    if let Some(status) = &mut status {
+        status.message = scrubber.scrub(&status.message);
+        status.err = scrubber.scrub(&status.err);
     }
+
     Task {
         id: task.id.clone(),
         meta: task.meta,
@@ -113,7 +123,11 @@ pub fn task(task: &Task, scrubber: &Scrubber) -> Task {
 
 /// Copies a network and redacts its labels and options.
 pub fn network(network: &Network) -> Network {
-    let redact = |spec: &NetworkSpec| NetworkSpec {
+    Network { spec: network.spec.as_ref().map(network_spec), ..network.clone() }
+}
+
+fn network_spec(spec: &NetworkSpec) -> NetworkSpec {
+    NetworkSpec {
         annotations: spec.annotations.as_ref().map(annotations),
         driver: spec.driver.clone(),
         driver_opts: options(&spec.driver_opts),
@@ -124,8 +138,7 @@ pub fn network(network: &Network) -> Network {
         ipam: spec.ipam.clone(),
         config_from: spec.config_from.clone(),
         ..NetworkSpec::default()
-    };
-    Network { spec: network.spec.as_ref().map(redact), ..network.clone() }
+    }
 }
 
 fn service_spec(spec: &ServiceSpec) -> ServiceSpec {
@@ -152,11 +165,11 @@ fn route(route: &HttpRoute) -> HttpRoute {
     HttpRoute { headers: keep_values(&route.headers, &[]), middleware: None, ..route.clone() }
 }
 
+fn attachment(network: &NetworkAttachmentConfig) -> NetworkAttachmentConfig {
+    NetworkAttachmentConfig { driver_opts: options(&network.driver_opts), ..network.clone() }
+}
+
 fn task_spec(spec: &TaskSpec) -> TaskSpec {
-    let attachment = |network: &NetworkAttachmentConfig| NetworkAttachmentConfig {
-        driver_opts: options(&network.driver_opts),
-        ..network.clone()
-    };
     TaskSpec {
         container: spec.container.as_ref().map(container_spec),
         resources: spec.resources.clone(),
@@ -169,16 +182,18 @@ fn task_spec(spec: &TaskSpec) -> TaskSpec {
     }
 }
 
+fn healthcheck(check: &HealthConfig) -> HealthConfig {
+    HealthConfig { test: arguments(&check.test), ..check.clone() }
+}
+
 fn container_spec(spec: &ContainerSpec) -> ContainerSpec {
-    let check =
-        |check: &HealthConfig| HealthConfig { test: arguments(&check.test), ..check.clone() };
     ContainerSpec {
         image: spec.image.clone(),
         labels: labels(&spec.labels),
         command: arguments(&spec.command),
         args: arguments(&spec.args),
         env: env(&spec.env),
-        healthcheck: spec.healthcheck.as_ref().map(check),
+        healthcheck: spec.healthcheck.as_ref().map(healthcheck),
         mounts: spec.mounts.iter().map(mount).collect(),
         hostname: spec.hostname.clone(),
         user: spec.user.clone(),

@@ -74,14 +74,21 @@ struct NamedObject<'a> {
 pub fn add_cluster(files: &mut Files, view: &View, scrubber: &Scrubber) {
     let networks: Vec<Network> = view.all::<Network>().map(spec::network).collect();
     let index = Networks::new(&networks);
-    files.add_list("cluster.json", view.cluster().map(|c| docker::cluster::info(&cluster(c))));
+
+    let info = view.cluster().map(|stored| docker::cluster::info(&cluster(stored)));
+    files.add_list("cluster.json", info);
     files.add_list("nodes.json", view.all::<Node>().map(docker::node::node));
     files.add_list("networks.json", networks.iter().map(NetworkInspect::from));
+
     let services = view.all::<Service>().map(|service| spec::service(service, scrubber));
-    files.add_list("services.json", services.map(|s| docker::service::service(&s, &index)));
+    files.add_list(
+        "services.json",
+        services.map(|service| docker::service::service(&service, &index)),
+    );
     let tasks = view.all::<Task>().map(|task| spec::task(task, scrubber));
     files.add_list("tasks.json", tasks.map(|task| docker::task::task(&task, &index)));
-    files.add_list("volumes.json", view.all::<Volume>().map(|v| volume(v, scrubber)));
+    files.add_list("volumes.json", view.all::<Volume>().map(|stored| volume(stored, scrubber)));
+
     let secrets = view.all::<Secret>().filter_map(|secret| {
         Some(NamedObject {
             id: &secret.id,
@@ -101,14 +108,18 @@ pub fn add_cluster(files: &mut Files, view: &View, scrubber: &Scrubber) {
 /// Adds the configuration, tasks, containers and local networks of this node.
 pub fn add_node(files: &mut Files, sources: &Sources, scrubber: &Scrubber) {
     files.add("configuration.txt", Ok(scrubber.scrub_patterns(&configuration(sources))));
+
     let containers = sources.engine.list();
-    files.add_list("containers.json", containers.iter().map(|c| container(c, scrubber)));
+    files.add_list("containers.json", containers.iter().map(|state| container(state, scrubber)));
+
     if let Some(state) = &sources.local_state {
         let networks: Vec<Network> = state.networks().iter().map(spec::network).collect();
-        let (index, tasks) = (Networks::new(&networks), state.tasks());
+        let index = Networks::new(&networks);
+        let tasks = state.tasks();
         let tasks = tasks.iter().map(|task| spec::task(task, scrubber));
         files.add_list("tasks.json", tasks.map(|task| docker::task::task(&task, &index)));
     }
+
     let sandboxes = &sources.sandboxes;
     let networks = sandboxes.networks().into_iter().map(|network| LocalNetworkSummary {
         addresses: sandboxes.addresses(&network.id),
@@ -125,24 +136,40 @@ fn configuration(sources: &Sources) -> String {
     let mut text = format!("# swarmd {}\n", env!("CARGO_PKG_VERSION"));
     for (key, values) in &sources.settings {
         for value in values {
-            let value = match value.split_once('=') {
-                Some((name, value)) if key == "log-opt" => {
-                    let option = BTreeMap::from([(name.to_owned(), value.to_owned())]);
-                    format!("{name}={}", spec::options(&option).into_values().collect::<String>())
-                }
-                // A proxy address can have credentials without having the form of a URL.
-                _ if value.contains('@') => REDACTED.to_owned(),
-                _ => value.clone(),
-            };
-            text += &format!("{key}: {value}\n");
+            text += &format!("{key}: {}\n", redact_setting(key, value));
         }
     }
     text
 }
 
+fn redact_setting(key: &str, value: &str) -> String {
+    if key == "log-opt"
+        && let Some((name, value)) = value.split_once('=')
+    {
+        let option = BTreeMap::from([(name.to_owned(), value.to_owned())]);
+        let value: String = spec::options(&option).into_values().collect();
+        return format!("{name}={value}");
+    }
+
+    // A proxy address can have credentials without having the form of a URL.
+    if value.contains('@') { REDACTED.to_owned() } else { value.to_owned() }
+}
+
 /// Copies the settings of the cluster, without its keys, tokens and clients.
 fn cluster(cluster: &Cluster) -> Cluster {
-    let redact = |settings: &ClusterSpec| ClusterSpec {
+    Cluster {
+        id: cluster.id.clone(),
+        meta: cluster.meta,
+        spec: cluster.spec.as_ref().map(cluster_spec),
+        default_addr_pool: cluster.default_addr_pool.clone(),
+        subnet_size: cluster.subnet_size,
+        data_path_port: cluster.data_path_port,
+        ..Cluster::default()
+    }
+}
+
+fn cluster_spec(settings: &ClusterSpec) -> ClusterSpec {
+    ClusterSpec {
         annotations: settings.annotations.as_ref().map(spec::annotations),
         task_history_limit: settings.task_history_limit,
         heartbeat_period: settings.heartbeat_period,
@@ -152,25 +179,25 @@ fn cluster(cluster: &Cluster) -> Cluster {
         http: settings.http.clone(),
         default_log_driver: settings.default_log_driver.as_ref().map(spec::log_driver),
         ..ClusterSpec::default()
-    };
-    Cluster {
-        id: cluster.id.clone(),
-        meta: cluster.meta,
-        spec: cluster.spec.as_ref().map(redact),
-        default_addr_pool: cluster.default_addr_pool.clone(),
-        subnet_size: cluster.subnet_size,
-        data_path_port: cluster.data_path_port,
-        ..Cluster::default()
     }
 }
 
 fn volume(volume: &Volume, scrubber: &Scrubber) -> VolumeSummary {
-    // The error of an operation with a pre-backup command can contain that command or its output.
-    let error = |operation: &swarm_api::VolumeOperation| match operation.before.as_str() {
-        "" => scrubber.scrub(&operation.error),
-        _ => REDACTED.to_owned(),
-    };
-    let operations = volume.history.iter().chain(&volume.operation);
+    let mut errors = Vec::new();
+    for operation in volume.history.iter().chain(&volume.operation) {
+        if operation.error.is_empty() {
+            continue;
+        }
+
+        // The error of an operation with a pre-backup command can contain that command or its
+        // output.
+        if operation.before.is_empty() {
+            errors.push(scrubber.scrub(&operation.error));
+        } else {
+            errors.push(REDACTED.to_owned());
+        }
+    }
+
     VolumeSummary {
         name: volume.name().to_owned(),
         node_id: volume.node_id.clone(),
@@ -178,7 +205,7 @@ fn volume(volume: &Volume, scrubber: &Scrubber) -> VolumeSummary {
         size_bytes: volume.size_bytes,
         condition: volume.condition().as_str_name(),
         operation: volume.operation.as_ref().map(|operation| operation.kind().noun()),
-        errors: operations.filter(|operation| !operation.error.is_empty()).map(error).collect(),
+        errors,
     }
 }
 
@@ -188,6 +215,7 @@ fn container(container: &ContainerState, scrubber: &Scrubber) -> ContainerSummar
         Phase::Exited(status) => Some(status),
         Phase::Created | Phase::Running => None,
     };
+
     ContainerSummary {
         id: container.id.clone(),
         name: container.name.clone(),
@@ -205,6 +233,10 @@ fn container(container: &ContainerState, scrubber: &Scrubber) -> ContainerSummar
         env: spec::env(&settings.env),
         labels: spec::labels(&settings.labels),
         log_driver: settings.log_config.driver.clone(),
-        mount_targets: settings.mounts.iter().map(|m| m.target.display().to_string()).collect(),
+        mount_targets: settings
+            .mounts
+            .iter()
+            .map(|mount| mount.target.display().to_string())
+            .collect(),
     }
 }

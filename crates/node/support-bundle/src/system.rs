@@ -44,17 +44,22 @@ const MAX_INTERFACES: usize = 1000;
 
 /// Returns the output of the network tools, and the usage of the daemon's disks.
 pub async fn from_commands(state_dir: &Path, run_dir: &Path) -> Vec<Output> {
-    let split = |line: &str| -> Vec<OsString> { line.split(' ').map(OsString::from).collect() };
     let mut commands: Vec<_> =
         COMMANDS.into_iter().map(|(name, program, line)| (name, program, split(line))).collect();
+
     let mut disk_args = split("--human-readable --output=file,fstype,size,avail,pcent,ipcent");
     disk_args.extend([state_dir, run_dir].map(OsString::from));
     commands.push(("disk.txt", "df", disk_args));
+
     let mut runs = Vec::new();
     for (name, program, arguments) in commands {
         runs.push(async move { (name, source::run(program, arguments).await) });
     }
     join_all(runs).await
+}
+
+fn split(arguments: &str) -> Vec<OsString> {
+    arguments.split(' ').map(OsString::from).collect()
 }
 
 /// Returns the settings in `/proc` and `/sys`. Blocks.
@@ -71,37 +76,48 @@ fn read(path: &Path) -> io::Result<String> {
     source::read_tail(path, source::MAX_SIZE)
 }
 
+/// Concatenates the space-separated `paths`, each under a heading.
 fn concatenate(paths: &str) -> String {
-    let section = |path: &str| {
+    let mut sections = Vec::new();
+    for path in paths.split(' ') {
         let text = read(Path::new(path)).unwrap_or_else(|error| format!("{error}\n"));
-        format!("==> {path} <==\n{text}")
-    };
-    paths.split(' ').map(section).collect::<Vec<_>>().join("\n")
+        sections.push(format!("==> {path} <==\n{text}"));
+    }
+    sections.join("\n")
 }
 
 fn sysctls() -> String {
     let root = Path::new("/proc/sys");
     let mut paths: Vec<PathBuf> = SYSCTLS.split(' ').map(|name| root.join(name)).collect();
-    let interfaces = std::fs::read_dir(root.join("net/ipv4/conf")).into_iter().flatten().flatten();
-    for interface in interfaces.take(MAX_INTERFACES) {
-        paths.extend(INTERFACE_SYSCTLS.map(|name| interface.path().join(name)));
+    if let Ok(interfaces) = std::fs::read_dir(root.join("net/ipv4/conf")) {
+        for interface in interfaces.flatten().take(MAX_INTERFACES) {
+            paths.extend(INTERFACE_SYSCTLS.map(|name| interface.path().join(name)));
+        }
     }
-    let line = |path: &PathBuf| {
-        let name = path.strip_prefix(root).ok()?.to_string_lossy().replace('/', ".");
-        Some(format!("{name} = {}", read(path).ok()?))
-    };
-    paths.iter().filter_map(line).collect()
+
+    let mut text = String::new();
+    for path in paths {
+        if let Ok(name) = path.strip_prefix(root)
+            && let Ok(value) = read(&path)
+        {
+            text += &format!("{} = {value}", name.to_string_lossy().replace('/', "."));
+        }
+    }
+    text
 }
 
 /// Lists the target, type, flags and propagation of each mount. The source and the filesystem's options are omitted,
 /// because network filesystems have credentials in them. See proc_pid_mountinfo(5).
 fn mounts(mountinfo: &str) -> String {
-    let line = |line: &str| {
-        let (mount, filesystem) = line.split_once(" - ")?;
-        let (kind, mount) = (filesystem.split(' ').next()?, mount.splitn(5, ' ').nth(4)?);
-        Some(format!("{kind} {mount}\n"))
-    };
-    mountinfo.lines().filter_map(line).collect()
+    mountinfo.lines().filter_map(describe_mount).collect()
+}
+
+fn describe_mount(line: &str) -> Option<String> {
+    let (mount, filesystem) = line.split_once(" - ")?;
+    let kind = filesystem.split(' ').next()?;
+    // Skip the mount's ID, its parent's ID, the device and the root.
+    let target_and_flags = mount.splitn(5, ' ').nth(4)?;
+    Some(format!("{kind} {target_and_flags}\n"))
 }
 
 #[cfg(test)]

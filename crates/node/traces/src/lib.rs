@@ -45,17 +45,20 @@ impl Traces {
     /// Starts exporting spans to the URL `collector`, if specified. The exporter runs until all clones are dropped.
     pub fn open(collector: Option<&str>, host_name: String) -> Result<Self, OpenError> {
         let Some(collector) = collector else { return Ok(Self(None)) };
+
         let mut exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(format!("{}/{TRACES_PATH}", collector.trim_end_matches('/')))
             .with_http_client(Transport::new(collector)?)
             .build()?;
+
         let attributes = [
             KeyValue::new("service.name", "swarmd"),
             KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
             KeyValue::new("host.name", host_name),
         ];
         exporter.set_resource(&Resource::builder_empty().with_attributes(attributes).build());
+
         let (sender, spans) = mpsc::channel(MAX_QUEUED_SPANS);
         tokio::spawn(export_spans(exporter, spans));
         Ok(Self(Some(sender)))
@@ -65,6 +68,7 @@ impl Traces {
     pub fn trace_tasks(&self, local_state: &LocalState) {
         let Some(spans) = self.0.clone() else { return };
         let mut changes = local_state.subscribe_changes();
+
         tokio::spawn(async move {
             loop {
                 match changes.recv().await {
@@ -80,9 +84,15 @@ impl Traces {
     pub fn trace_cluster(&self, manager: &Manager) {
         let Some(spans) = self.0.clone() else { return };
         let manager = manager.clone();
+
         tokio::spawn(async move {
-            let on_change = |change: &_| enqueue(&spans, span::from_store_change(change));
-            manager.watch_leader_commits(|commit| commit.changes.iter().for_each(on_change)).await;
+            manager
+                .watch_leader_commits(|commit| {
+                    for change in &commit.changes {
+                        enqueue(&spans, span::from_store_change(change));
+                    }
+                })
+                .await;
         });
     }
 }
@@ -101,6 +111,7 @@ async fn export_spans(exporter: SpanExporter, mut spans: mpsc::Receiver<SpanData
         if spans.recv_many(&mut batch, MAX_BATCH_SIZE).await == 0 {
             return;
         }
+
         let result = exporter.export(batch).await;
         if let Err(error) = &result
             && !is_failing
@@ -108,6 +119,7 @@ async fn export_spans(exporter: SpanExporter, mut spans: mpsc::Receiver<SpanData
             tracing::warn!(%error, "failed to export traces; dropping spans");
         }
         is_failing = result.is_err();
+
         sleep(EXPORT_INTERVAL).await;
     }
 }

@@ -18,8 +18,9 @@ use swarm_manager::Change;
 
 /// Returns the trace ID for a service version.
 fn trace_id(service_id: &str, version: u64) -> TraceId {
-    let halves = [service_id, &format!("{service_id}/{version}")].map(stable_hash);
-    TraceId::from(u128::from(halves[0]) << 64 | u128::from(halves[1]))
+    let high = stable_hash(service_id);
+    let low = stable_hash(&format!("{service_id}/{version}"));
+    TraceId::from((u128::from(high) << 64) | u128::from(low))
 }
 
 /// Returns the ID of the root span for a service change.
@@ -35,8 +36,8 @@ fn task_span_id(task: &Task) -> SpanId {
 /// crash-looping service would otherwise grow without bound.
 fn trace_parent(task: &Task) -> (TraceId, SpanId) {
     if task.restart_count == 0 {
-        let (service, version) = (&task.service_id, task.spec_version);
-        (trace_id(service, version), change_span_id(service, version))
+        let trace = trace_id(&task.service_id, task.spec_version);
+        (trace, change_span_id(&task.service_id, task.spec_version))
     } else {
         (trace_id(&task.id, 0), SpanId::INVALID)
     }
@@ -58,10 +59,15 @@ impl SpanParams {
         attributes: impl IntoIterator<Item = (&'static str, String)>,
         status: Status,
     ) -> SpanData {
-        let (flags, state) = (TraceFlags::SAMPLED, TraceState::default());
         let attributes = attributes.into_iter().map(|(key, value)| KeyValue::new(key, value));
         SpanData {
-            span_context: SpanContext::new(self.trace, self.span, flags, false, state),
+            span_context: SpanContext::new(
+                self.trace,
+                self.span,
+                TraceFlags::SAMPLED,
+                false,
+                TraceState::default(),
+            ),
             parent_span_id: self.parent,
             parent_span_is_remote: true,
             span_kind: SpanKind::Internal,
@@ -83,6 +89,10 @@ fn to_system_time(timestamp: Option<&Timestamp>) -> SystemTime {
     UNIX_EPOCH + Duration::from_nanos(nanos)
 }
 
+fn status_time(task: &Task) -> SystemTime {
+    to_system_time(task.status.as_ref().and_then(|status| status.timestamp.as_ref()))
+}
+
 /// Returns the span completed by a store change: a new service version or a task that reached the running state.
 pub fn from_store_change(change: &Change) -> Option<SpanData> {
     match change.object::<Service>() {
@@ -95,7 +105,9 @@ fn service_span(service: &Service, before: Option<&Service>) -> Option<SpanData>
     if before.is_some_and(|before| before.spec_version == service.spec_version) {
         return None;
     }
-    let (id, version) = (&service.id, service.spec_version);
+
+    let id = &service.id;
+    let version = service.spec_version;
     let params = SpanParams {
         trace: trace_id(id, version),
         span: change_span_id(id, version),
@@ -104,6 +116,7 @@ fn service_span(service: &Service, before: Option<&Service>) -> Option<SpanData>
         // The change was just committed.
         end: SystemTime::now(),
     };
+
     let name = if before.is_none() { "service create" } else { "service update" };
     let attributes = [
         ("swarm.service.name", service.spec_name().to_owned()),
@@ -122,10 +135,12 @@ fn task_span(task: &Task, before: &Task) -> Option<SpanData> {
     if before.state() >= TaskState::Running || task.state() < TaskState::Running {
         return None;
     }
+
     let (trace, parent) = trace_parent(task);
     let start = to_system_time(task.meta.as_ref().and_then(|meta| meta.created_at.as_ref()));
-    let end = to_system_time(task.status.as_ref().and_then(|status| status.timestamp.as_ref()));
+    let end = status_time(task);
     let params = SpanParams { trace, span: task_span_id(task), parent, start, end };
+
     let attributes = [
         ("swarm.task.name", task.slot_name()),
         ("swarm.task.id", task.id.clone()),
@@ -141,10 +156,8 @@ pub fn from_status_change(change: &StatusChange) -> Option<SpanData> {
     if previous.state() >= TaskState::Running {
         return None;
     }
+
     let (trace, _) = trace_parent(current);
-    let status_time = |task: &Task| {
-        to_system_time(task.status.as_ref().and_then(|status| status.timestamp.as_ref()))
-    };
     let state_name = state(previous.state());
     let span = SpanId::from(stable_hash(&format!("{}/{state_name}", current.id)));
     let params = SpanParams {
@@ -154,6 +167,7 @@ pub fn from_status_change(change: &StatusChange) -> Option<SpanData> {
         start: status_time(previous),
         end: status_time(current),
     };
+
     let attributes =
         [("swarm.task.name", current.slot_name()), ("swarm.task.id", current.id.clone())];
     Some(params.into_span(state_name.into(), attributes, span_status(current)))

@@ -93,16 +93,24 @@ type Map<T> = BTreeMap<String, T>;
 
 /// Converts one key. Fails if the value has the wrong type.
 pub fn convert(name: &str, value: Value) -> Result<Vec<Outcome>> {
-    if value.is_null() || value.as_str() == Some("") || (name == "mtu" && value.as_u64() == Some(0))
-    {
+    let is_default = value.is_null()
+        || value.as_str() == Some("")
+        || (name == "mtu" && value.as_u64() == Some(0));
+    if is_default {
         return Ok(vec![Outcome::Skipped("the value selects the default".into())]);
     }
+
     if let Some((_, key)) = LISTS.iter().find(|(docker, _)| *docker == name) {
         return Ok(vec![list(key, from_value::<Strings>(value)?)]);
     }
+    if BOOLEANS.contains(&name) {
+        return Ok(vec![setting(name, from_value::<bool>(value)?)]);
+    }
+    if STRINGS.contains(&name) {
+        return Ok(vec![setting(name, from_value::<String>(value)?)]);
+    }
+
     Ok(match name {
-        _ if BOOLEANS.contains(&name) => vec![setting(name, from_value::<bool>(value)?)],
-        _ if STRINGS.contains(&name) => vec![setting(name, from_value::<String>(value)?)],
         "mtu" => vec![setting(name, from_value::<u32>(value)?)],
         "swarm-default-advertise-addr" => {
             vec![setting("advertise-addr", from_value::<String>(value)?)]
@@ -115,14 +123,20 @@ pub fn convert(name: &str, value: Value) -> Result<Vec<Outcome>> {
         "default-ulimits" => vec![ulimits(from_value(value)?)],
         "host-gateway-ips" => host_gateways(from_value(value)?),
         "proxies" => from_value::<Map<String>>(value)?.into_iter().flat_map(proxy).collect(),
-        "exec-opts" => from_value::<Strings>(value)?.iter().map(|o| exec_option(o)).collect(),
+        "exec-opts" => {
+            from_value::<Strings>(value)?.iter().map(|option| exec_option(option)).collect()
+        }
         "hosts" => hosts(&from_value::<Strings>(value)?),
         "metrics-addr" => metrics_address(&from_value::<String>(value)?),
-        _ => {
-            let known = SKIPPED.iter().find(|(names, _)| names.contains(&name));
-            vec![Outcome::Skipped(known.map_or(NO_EQUIVALENT, |(_, reason)| *reason).into())]
-        }
+        _ => vec![Outcome::Skipped(reason_for_skipping(name).into())],
     })
+}
+
+fn reason_for_skipping(name: &str) -> &'static str {
+    match SKIPPED.iter().find(|(names, _)| names.contains(&name)) {
+        Some((_, reason)) => reason,
+        None => NO_EQUIVALENT,
+    }
 }
 
 /// Formats a line. JSON strings, integers, booleans and arrays of them are valid TOML.
@@ -137,6 +151,7 @@ fn list(key: &str, values: impl IntoIterator<Item = String>) -> Outcome {
     setting(key, values.into_iter().collect::<Strings>())
 }
 
+/// Formats each option as `KEY=VALUE`, preceded by `prefix`.
 fn pairs(prefix: &str, options: Map<String>) -> Strings {
     options.into_iter().map(|(key, value)| format!("{prefix}{key}={value}")).collect()
 }
@@ -151,34 +166,40 @@ fn log_level(level: &str) -> String {
 
 /// Converts insecure registries. Docker ignores a scheme.
 fn insecure_registries(registries: Strings) -> Outcome {
-    let host = |registry: &String| {
+    let hosts = registries.iter().map(|registry| {
         let host = registry.split_once("://").map_or(registry.as_str(), |(_, host)| host);
         host.trim_end_matches('/').to_owned()
-    };
-    list("insecure-registry", registries.iter().map(host))
+    });
+    list("insecure-registry", hosts)
 }
 
 fn address_pools(pools: Vec<AddressPool>) -> Outcome {
-    let format = |AddressPool { base, size }| format!("base={base},size={size}");
-    list("default-address-pool", pools.into_iter().map(format))
+    let pools =
+        pools.into_iter().map(|AddressPool { base, size }| format!("base={base},size={size}"));
+    list("default-address-pool", pools)
 }
 
 fn network_options(drivers: Map<Map<String>>) -> Outcome {
-    let format = |(driver, options): (String, Map<String>)| pairs(&format!("{driver}="), options);
-    list("default-network-opt", drivers.into_iter().flat_map(format))
+    let options =
+        drivers.into_iter().flat_map(|(driver, options)| pairs(&format!("{driver}="), options));
+    list("default-network-opt", options)
 }
 
 fn ulimits(limits: Map<Ulimit>) -> Outcome {
-    let format = |(name, Ulimit { soft, hard }): (String, Ulimit)| format!("{name}={soft}:{hard}");
-    list("default-ulimit", limits.into_iter().map(format))
+    let limits =
+        limits.into_iter().map(|(name, Ulimit { soft, hard })| format!("{name}={soft}:{hard}"));
+    list("default-ulimit", limits)
 }
 
 fn host_gateways(addresses: Strings) -> Vec<Outcome> {
-    let convert = |(index, address): (usize, String)| match index {
-        0 => setting("host-gateway-ip", address),
-        _ => Outcome::Skipped(format!("{address}: swarmd supports one address")),
-    };
-    addresses.into_iter().enumerate().map(convert).collect()
+    let mut addresses = addresses.into_iter();
+    let Some(first) = addresses.next() else { return Vec::new() };
+
+    let mut outcomes = vec![setting("host-gateway-ip", first)];
+    for address in addresses {
+        outcomes.push(Outcome::Skipped(format!("{address}: swarmd supports one address")));
+    }
+    outcomes
 }
 
 fn proxy((key, value): (String, String)) -> Vec<Outcome> {
@@ -188,8 +209,13 @@ fn proxy((key, value): (String, String)) -> Vec<Outcome> {
         "http-proxy" | "https-proxy" | "no-proxy" => setting(&key, value),
         _ => Outcome::Skipped(format!("{key}: {NO_EQUIVALENT}")),
     };
-    let note = format!("{key} contains credentials; set the mode of the file to 0600");
-    std::iter::once(outcome).chain(has_credentials.then_some(Outcome::Note(note))).collect()
+
+    let mut outcomes = vec![outcome];
+    if has_credentials {
+        let note = format!("{key} contains credentials; set the mode of the file to 0600");
+        outcomes.push(Outcome::Note(note));
+    }
+    outcomes
 }
 
 fn exec_option(option: &str) -> Outcome {
@@ -201,7 +227,8 @@ fn exec_option(option: &str) -> Outcome {
 
 /// Converts Unix sockets. TCP addresses are skipped, because the clients' certificates would not be valid.
 fn hosts(hosts: &[String]) -> Vec<Outcome> {
-    let (mut sockets, mut outcomes) = (Strings::new(), Vec::new());
+    let mut sockets = Strings::new();
+    let mut outcomes = Vec::new();
     for host in hosts {
         let socket = match host.split_once("://") {
             Some(("fd", _) | ("unix", "" | "/var/run/docker.sock")) => DOCKER_SOCKET,
@@ -214,10 +241,12 @@ fn hosts(hosts: &[String]) -> Vec<Outcome> {
                 continue;
             }
         };
+
         if !sockets.iter().any(|other| other == socket) {
             sockets.push(socket.to_owned());
         }
     }
+
     if !sockets.is_empty() {
         outcomes.push(list("docker-api-socket", sockets));
     }
@@ -230,6 +259,7 @@ fn metrics_address(address: &str) -> Vec<Outcome> {
         Some(("localhost", port)) => format!("127.0.0.1:{port}"),
         _ => address.to_owned(),
     };
+
     let note = if address.parse::<SocketAddr>().is_ok_and(|address| !address.ip().is_loopback()) {
         "the metrics have different names, and this address requires TLS and authentication"
     } else {
