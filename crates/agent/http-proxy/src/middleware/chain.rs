@@ -202,10 +202,7 @@ fn field<T>(name: &'static str, result: Result<T, StepError>) -> Result<T, Compi
 }
 
 fn parse_networks(texts: &[String]) -> Result<Vec<IpNet>, StepError> {
-    texts
-        .iter()
-        .map(|text| parse_network(text).map_err(|error| StepError::Spec(error.into())))
-        .collect()
+    texts.iter().map(|text| parse_network(text).map_err(StepError::Spec)).collect()
 }
 
 fn maintenance_page(spec: &HttpMaintenance) -> Bytes {

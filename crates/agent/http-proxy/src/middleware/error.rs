@@ -4,6 +4,7 @@ use http::header::InvalidHeaderValue;
 use http::uri::InvalidUri;
 use regex_automata::nfa::thompson::BuildError;
 use swarm_spec::route::htpasswd::InvalidUsers;
+use swarm_spec::route::middleware::InvalidValue;
 
 /// Error returned when the middleware of a route cannot be compiled.
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +20,7 @@ pub struct CompileError {
 pub(super) enum StepError {
     /// A value breaks a rule of [`swarm_spec::route::middleware`].
     #[error(transparent)]
-    Spec(Box<dyn std::error::Error + Send + Sync>),
+    Spec(#[from] InvalidValue),
     #[error("the number of requests and the period must not be 0")]
     ZeroRate,
     #[error(transparent)]

@@ -63,8 +63,7 @@ pub struct ForwardAuth {
 
 impl ForwardAuth {
     pub(super) fn new(spec: &HttpForwardAuth) -> Result<Self, StepError> {
-        let address =
-            parse_auth_address(&spec.address).map_err(|error| StepError::Spec(error.into()))?;
+        let address = parse_auth_address(&spec.address)?;
         let port = u16::try_from(spec.port).unwrap_or(0);
         if port == 0 || spec.service_id.is_empty() {
             return Err(StepError::AuthService { host: address.host.to_owned() });

@@ -33,7 +33,7 @@ impl HeaderChanges {
 
 /// Parses the name of a header that middleware may change.
 pub(super) fn parse_name(name: &str) -> Result<HeaderName, StepError> {
-    check_header_name(name).map_err(|error| StepError::Spec(error.into()))?;
+    check_header_name(name)?;
     HeaderName::from_bytes(name.as_bytes()).map_err(|_| StepError::HeaderName(name.to_owned()))
 }
 

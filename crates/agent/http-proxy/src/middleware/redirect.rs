@@ -74,7 +74,7 @@ impl Redirects {
         for spec in specs {
             let pattern = match spec.pattern.as_str() {
                 "" => None,
-                text => Some(compile_pattern(text).map_err(|error| StepError::Spec(error.into()))?),
+                text => Some(compile_pattern(text)?),
             };
             list.push(Redirect {
                 pattern,

@@ -136,7 +136,7 @@ fn parse_schedule(text: &str) -> Result<SetRetentionScheduleRequest> {
     let interval = match text {
         "default" => None,
         "off" => Some(Duration::ZERO),
-        _ => Some(parse_with_days(text).map_err(anyhow::Error::msg)?),
+        _ => Some(parse_with_days(text)?),
     };
     Ok(SetRetentionScheduleRequest { interval: interval.map(to_proto) })
 }
