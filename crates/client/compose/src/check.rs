@@ -12,7 +12,9 @@ const LISTS_OR_ITEMS: [&str; 2] = ["services.*.x-http", "services.*.x-http.[].re
 /// The kinds of keys that a pass over a tree reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pass {
+    /// Only unknown keys.
     Names,
+    /// Also unsupported keys, ignored keys and misspelled extension keys.
     All,
 }
 
@@ -28,10 +30,13 @@ pub fn check_names(root: &Node, report: &mut Report) {
 
 /// Validates `node` recursively. `pattern` is its schema path, with `*` and `[]` wildcards.
 fn check_node(node: &Node, pattern: &str, path: &str, pass: Pass, report: &mut Report) {
+    // `x-http` has the same keys in a service and in its `deploy` section.
     let pattern = if pattern == "services.*.deploy.x-http" { "services.*.x-http" } else { pattern };
+
     if !has_children(pattern) {
         return;
     }
+
     match &node.value {
         Value::Map(_) if LISTS_OR_ITEMS.contains(&pattern) => {
             check_node(node, &join_path(pattern, "[]"), path, pass, report);
@@ -55,10 +60,12 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mu
     let path = join_path(path, &entry.key);
     let key_pattern = join_path(pattern, &entry.key);
     let wildcard = join_path(pattern, "*");
+
     // User-defined names may start with `x-` or equal a schema key.
     if find(&wildcard).is_some() {
         return check_node(&entry.node, &wildcard, &path, pass, report);
     }
+
     let diagnostic = |message: String| Diagnostic {
         position: Some(entry.position.clone()),
         path: path.clone(),
@@ -69,6 +76,7 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mu
             Status::Supported => check_node(&entry.node, &key_pattern, &path, pass, report),
             Status::SilentlyIgnored => {}
             _ if pass == Pass::Names => {}
+            // A key that only states the default, such as `privileged: false`, asks for nothing.
             _ if is_default(&entry.node) => {}
             Status::Ignored => {
                 report.warn(&entry.position, &path, format!("ignored: {}", key.note))
@@ -78,11 +86,14 @@ fn check_entry(entry: &Entry, pattern: &str, path: &str, pass: Pass, report: &mu
             }
         },
         None if entry.key.starts_with("x-") => {
-            if let Some(name) = suggest_key(pattern, &entry.key).filter(|_| pass == Pass::All) {
+            if pass == Pass::All
+                && let Some(name) = suggest_key(pattern, &entry.key)
+            {
                 let message = format!("ignored as an extension key: did you mean \"{name}\"?");
                 report.warn(&entry.position, &path, message);
             }
         }
+        // The legacy version 1 format defines services at the top level.
         None if pattern.is_empty() && entry.node.get("image").is_some() => {
             let message = "unknown key: services must be defined under the top-level services key";
             report.errors.push(diagnostic(message.to_owned()));
@@ -116,6 +127,7 @@ fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
             None if pattern.is_empty() => Some(schema_key.path),
             _ => None,
         });
+
     // Filter by length first, because a file can contain 100,000 unknown keys.
     let length = key.chars().count();
     siblings
@@ -129,7 +141,10 @@ fn suggest_key(pattern: &str, key: &str) -> Option<&'static str> {
 /// Returns the Levenshtein distance between `a` and `b`.
 fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
+    // Wagner-Fischer with one row: `row[j]` is the distance from the part of `a` read so far to
+    // `b[..j]`, and `diagonal` is the value that `row[j]` had before the current character.
     let mut row: Vec<usize> = (0..=b.len()).collect();
+
     for (i, from) in a.chars().enumerate() {
         let mut diagonal = row[0];
         row[0] = i + 1;
@@ -139,6 +154,7 @@ fn edit_distance(a: &str, b: &str) -> usize {
             row[j + 1] = substitution.min(diagonal + 1).min(row[j] + 1);
         }
     }
+
     row.last().copied().unwrap_or_default()
 }
 

@@ -46,6 +46,9 @@ use crate::view::View;
 /// Converts `root` to a stack named `stack`, recording errors in `report`.
 pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Report) -> Stack {
     let mut converter = Converter::new(root, stack, context, report);
+
+    // Services refer to volume policies and secrets, so those come first. Networks come last,
+    // because converting the services determines which of them are used.
     converter.parse_volume_policies();
     converter.loaded_secrets = converter.secrets();
     let configs = converter.configs();
@@ -54,30 +57,47 @@ pub fn convert(root: &Node, stack: &str, context: &LoadContext, report: &mut Rep
     let networks = converter.networks();
     converter.check_volumes();
     converter.warn_unused_backups();
+
+    // Encrypted env files are deployed as secrets, although no top-level entry declares them.
     let mut positions = object_positions(&converter.root);
     for (secret, position) in std::mem::take(&mut converter.env_file_secrets) {
         positions.entry(format!("secrets.{}", secret.key)).or_insert(position);
         secrets.push(secret);
     }
     secrets.sort_by(|a, b| a.key.cmp(&b.key));
-    let mut check_names =
-        |section, names| check_duplicate_names(section, names, &positions, converter.report);
-    check_names("services", services.iter().map(|s| (&*s.key, s.spec.name())).collect());
-    check_names(
-        "networks",
-        networks.iter().filter(|n| !n.external).map(|n| (&*n.key, &*n.name)).collect(),
-    );
-    check_names(
-        "secrets",
-        secrets.iter().filter(|s| !s.external).map(|s| (&*s.key, &*s.name)).collect(),
-    );
-    check_names(
-        "configs",
-        configs.iter().filter(|c| !c.external).map(|c| (&*c.key, &*c.name)).collect(),
-    );
-    let (name, warnings) = (stack.to_owned(), Vec::new());
-    let (sources, profiles) = (Vec::new(), Vec::new());
-    Stack { name, networks, secrets, configs, services, positions, warnings, sources, profiles }
+
+    let stack = Stack {
+        name: stack.to_owned(),
+        networks,
+        secrets,
+        configs,
+        services,
+        positions,
+        warnings: Vec::new(),
+        sources: Vec::new(),
+        profiles: Vec::new(),
+    };
+    check_unique_names(&stack, converter.report);
+    stack
+}
+
+/// Reports objects whose names collide. External objects are not created, so several keys may
+/// refer to the same one.
+fn check_unique_names(stack: &Stack, report: &mut Report) {
+    let names = stack.services.iter().map(|service| (&*service.key, service.spec.name()));
+    check_duplicate_names("services", names, &stack.positions, report);
+
+    let networks = stack.networks.iter().filter(|network| !network.external);
+    let names = networks.map(|network| (&*network.key, &*network.name));
+    check_duplicate_names("networks", names, &stack.positions, report);
+
+    let secrets = stack.secrets.iter().filter(|secret| !secret.external);
+    let names = secrets.map(|secret| (&*secret.key, &*secret.name));
+    check_duplicate_names("secrets", names, &stack.positions, report);
+
+    let configs = stack.configs.iter().filter(|config| !config.external);
+    let names = configs.map(|config| (&*config.key, &*config.name));
+    check_duplicate_names("configs", names, &stack.positions, report);
 }
 
 /// Validates the mode of each service and the extension keys that depend on it, without reading any file.
@@ -86,9 +106,9 @@ pub fn check_extensions(root: &Node, stack: &str, context: &LoadContext, report:
 }
 
 /// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.
-fn check_duplicate_names(
+fn check_duplicate_names<'a>(
     section: &str,
-    names: Vec<(&str, &str)>,
+    names: impl Iterator<Item = (&'a str, &'a str)>,
     positions: &BTreeMap<String, Position>,
     report: &mut Report,
 ) {
@@ -96,25 +116,29 @@ fn check_duplicate_names(
     for (key, name) in names {
         let path = format!("{section}.{key}");
         let position = positions.get(&path).cloned();
-        if let Some((other, other_position)) =
-            by_name.insert(name, (path.clone(), position.clone()))
-        {
-            let other_position = other_position
-                .map_or_else(String::new, |other_position| format!(" ({other_position})"));
-            let message = format!(
-                "name \"{name}\" is already used by {other}{other_position}: choose a different \
-                 name"
-            );
-            report.errors.push(Diagnostic { position, path, message });
-        }
+        let previous = by_name.insert(name, (path.clone(), position.clone()));
+        let Some((other_path, other_position)) = previous else { continue };
+
+        let other = match other_position {
+            Some(other_position) => format!("{other_path} ({other_position})"),
+            None => other_path,
+        };
+        let message =
+            format!("name \"{name}\" is already used by {other}: choose a different name");
+        report.errors.push(Diagnostic { position, path, message });
     }
 }
 
 /// Returns the source position of each top-level object, keyed by path.
 fn object_positions(root: &View<'_>) -> BTreeMap<String, Position> {
-    let sections = ["networks", "secrets", "configs", "services"].into_iter();
-    let entries = sections.filter_map(|section| root.get(section)?.entries().ok()).flatten();
-    entries.map(|(entry, view)| (view.path, entry.position.clone())).collect()
+    let mut positions = BTreeMap::new();
+    for name in ["networks", "secrets", "configs", "services"] {
+        let Some(section) = root.get(name) else { continue };
+        for (entry, view) in section.entries().unwrap_or_default() {
+            positions.insert(view.path, entry.position.clone());
+        }
+    }
+    positions
 }
 
 /// Returns the cluster name of a stack's network, secret, config or volume: the explicit name if set, otherwise `<stack>_<key>`.
@@ -208,12 +232,15 @@ impl<'a> Converter<'a> {
         if !view.node.is_null() {
             self.report.ok_or_record(view.entries());
         }
+
         let explicit_name = self.report.parse_field(view, "name", View::string);
-        // Treat an invalid value as external to avoid follow-on errors.
-        let external = view.get("external").map(|view| self.report.ok_or_record(view.boolean()));
-        let external = external.is_some_and(|external| external.unwrap_or(true));
-        let mut labels =
-            self.report.parse_field(view, "labels", View::string_map).unwrap_or_default();
+        let external = match view.get("external") {
+            // Treat an invalid value as external to avoid follow-on errors.
+            Some(flag) => self.report.ok_or_record(flag.boolean()).unwrap_or(true),
+            None => false,
+        };
+        let mut labels = self.report.field_or_default(view, "labels", View::string_map);
+
         if external {
             for key in creation_only_keys {
                 let Some(other) = view.get(key) else { continue };
@@ -222,15 +249,19 @@ impl<'a> Converter<'a> {
                     self.report.warn(&other.node.position, &other.path, message);
                     continue;
                 }
+
                 let message = format!(
                     "conflicting parameters \"external\" and \"{key}\" specified: remove one of \
                      them"
                 );
                 self.report_error(entry, view, message);
             }
+
+            // The stack does not own an external object, so its name has no stack prefix.
             let name = explicit_name.unwrap_or_else(|| entry.key.clone());
             return ObjectMeta { name, external, labels: BTreeMap::new() };
         }
+
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         let name = scoped_name(self.stack, &entry.key, explicit_name.as_deref());
         ObjectMeta { name, external, labels }

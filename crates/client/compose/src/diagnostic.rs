@@ -53,10 +53,12 @@ impl Display for Diagnostic {
         if !self.path.is_empty() {
             write!(f, "{}: ", self.path)?;
         }
+
         // Escape control characters to keep the message on one line.
         for ch in self.message.chars().take(MAX_MESSAGE_CHARS) {
             if ch.is_control() { write!(f, "{}", ch.escape_default())? } else { write!(f, "{ch}")? }
         }
+
         match self.message.chars().nth(MAX_MESSAGE_CHARS) {
             Some(_) => f.write_str("…"),
             None => Ok(()),
@@ -98,7 +100,13 @@ pub(crate) struct Report {
 impl Report {
     /// Returns the value on success; otherwise records the error and returns `None`.
     pub fn ok_or_record<T>(&mut self, result: Result<T, Diagnostic>) -> Option<T> {
-        result.map_err(|diagnostic| self.errors.push(diagnostic)).ok()
+        match result {
+            Ok(value) => Some(value),
+            Err(diagnostic) => {
+                self.errors.push(diagnostic);
+                None
+            }
+        }
     }
 
     /// Records a warning.
@@ -130,6 +138,7 @@ impl Report {
                 ),
             }));
         }
+
         Self { errors, ..Self::default() }.into_errors()
     }
 
@@ -137,20 +146,18 @@ impl Report {
     pub fn into_errors(mut self) -> ComposeErrors {
         for diagnostic in &mut self.errors {
             // An unset variable is a common cause of an invalid value.
-            let missing = diagnostic
-                .position
-                .as_ref()
-                .and_then(|position| self.unset_variables.get(position));
-            for name in missing.into_iter().flatten() {
+            let Some(position) = &diagnostic.position else { continue };
+            let Some(names) = self.unset_variables.get(position) else { continue };
+            for name in names {
                 diagnostic.message.push_str(&format!(" (variable {name} is not set)"));
             }
         }
+
         self.errors.sort_by_key(|diagnostic| {
-            diagnostic
-                .position
-                .as_ref()
-                .map(|position| (position.file.clone(), position.line, position.column))
+            let position = diagnostic.position.as_ref()?;
+            Some((position.file.clone(), position.line, position.column))
         });
+
         // Networks, secrets and configs are parsed once per referencing service, which duplicates errors.
         let mut seen = HashSet::new();
         self.errors.retain(|diagnostic| seen.insert(diagnostic.clone()));

@@ -35,30 +35,43 @@ pub fn discover(options: &LoadOptions, report: &mut Report) -> Result<Inputs, Di
         let text = files::read_text(&*options.access, file).map_err(|e| read_error(file, &e))?;
         files::apply_dotenv(file, &text, &options.variables, &mut env, report)?;
     }
+
     let disabled = options.variables.get("COMPOSE_DISABLE_ENV_FILE");
     let is_disabled = disabled.is_some_and(|v| ["1", "t", "true"].contains(&&*v.to_lowercase()));
     let reads_default = env_files.is_empty() && !is_disabled;
     if reads_default {
         apply_default_dotenv(options, &start_dir, &mut env, report)?;
     }
-    let files = match env.get("COMPOSE_FILE").filter(|list| !list.is_empty()) {
-        _ if !options.files.is_empty() => options.files.clone(),
-        Some(list) => listed_files(options, list, &env, &start_dir),
-        None => find_default_files(options, &start_dir, report)?,
+
+    // `.env` had to be read first, because it can set `COMPOSE_FILE`.
+    let files = if !options.files.is_empty() {
+        options.files.clone()
+    } else if let Some(list) = env.get("COMPOSE_FILE")
+        && !list.is_empty()
+    {
+        listed_files(options, list, &env, &start_dir)
+    } else {
+        find_default_files(options, &start_dir, report)?
     };
+
+    // If the file is in another directory, the `.env` there adds the variables that are unset.
     let project_dir = project_dir(options, &files);
     if reads_default && project_dir != start_dir {
         apply_default_dotenv(options, &project_dir, &mut env, report)?;
     }
+
     Ok(Inputs { files, project_dir, env })
 }
 
+/// Returns the explicit project directory, or else the directory of the first file.
 fn project_dir(options: &LoadOptions, files: &[Source]) -> PathBuf {
-    path::clean(&match (&options.project_directory, files.first()) {
-        (Some(dir), _) => dir.clone(),
-        (None, Some(Source::File(file))) => path::parent(file),
-        (None, _) => PathBuf::new(),
-    })
+    if let Some(dir) = &options.project_directory {
+        return path::clean(dir);
+    }
+    match files.first() {
+        Some(Source::File(file)) => path::clean(&path::parent(file)),
+        _ => path::clean(Path::new("")),
+    }
 }
 
 fn explicit_env_files(options: &LoadOptions) -> Vec<PathBuf> {
@@ -100,10 +113,12 @@ fn find_default_files(
     start_dir: &Path,
     report: &mut Report,
 ) -> Result<Vec<Source>, Diagnostic> {
-    let levels = match options.access.is_host() {
-        true => files::from_working_dir(&*options.access, start_dir)?.ancestors().count(),
-        false => 1,
+    let levels = if options.access.is_host() {
+        files::from_working_dir(&*options.access, start_dir)?.ancestors().count()
+    } else {
+        1
     };
+
     let mut dir = start_dir.to_owned();
     for _ in 0..levels {
         if let Some(file) = find_file(options, &dir, &FILE_NAMES, report) {
@@ -112,14 +127,18 @@ fn find_default_files(
         }
         dir = path::join(&dir, "..");
     }
-    let (dir, names) = (Path::new(".").join(start_dir), FILE_NAMES.join(", "));
-    let place = match options.access.is_host() {
-        true => format!("{} or its parents: specify one with -c, or", dir.display()),
-        false => format!("{}:", dir.display()),
+
+    let dir = Path::new(".").join(start_dir);
+    let names = FILE_NAMES.join(", ");
+    let place = if options.access.is_host() {
+        format!("{} or its parents: specify one with -c, or", dir.display())
+    } else {
+        format!("{}:", dir.display())
     };
     Err(Diagnostic::global(format!("no Compose file found in {place} create one of {names}")))
 }
 
+/// Returns the first of `names` that exists in `dir`, and warns about the others that do.
 fn find_file(
     options: &LoadOptions,
     dir: &Path,
@@ -128,9 +147,11 @@ fn find_file(
 ) -> Option<PathBuf> {
     let mut found = names.iter().map(|name| dir.join(name)).filter(|f| options.access.exists(f));
     let selected = found.next()?;
+
     for other in found {
-        let (other, selected) = (other.display(), selected.display());
-        report.warnings.push(format!("{other}: ignored: {selected} takes precedence"));
+        let warning =
+            format!("{}: ignored: {} takes precedence", other.display(), selected.display());
+        report.warnings.push(warning);
     }
     Some(selected)
 }

@@ -35,18 +35,21 @@ pub struct Dotenv {
 pub fn parse(text: &str, env: &BTreeMap<String, String>) -> Result<Dotenv, DotenvError> {
     let mut variables = env.clone();
     let mut file = Dotenv::default();
+    // Some Windows editors start a file with a byte order mark.
     let mut parser = Parser {
         input: text.trim_start_matches('\u{feff}'),
         line: 1,
         remaining_budget: MAX_TOTAL_SIZE,
         warnings: Vec::new(),
     };
+
     while let Some((key, value)) = parser.next_entry(&variables)? {
         if let Some(value) = &value {
             variables.entry(key.clone()).or_insert_with(|| value.clone());
         }
         file.entries.push((key, value));
     }
+
     file.warnings = parser.warnings;
     Ok(file)
 }
@@ -60,6 +63,7 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
+    /// Returns the next key and its expanded value, or `None` at the end of the input.
     fn next_entry(
         &mut self,
         variables: &BTreeMap<String, String>,
@@ -68,15 +72,18 @@ impl<'a> Parser<'a> {
         if self.input.is_empty() {
             return Ok(None);
         }
+
         let start_line = self.line;
         let end = self.input.find(['=', '\n']).unwrap_or(self.input.len());
         let has_value = self.input[end..].starts_with('=');
         let key = self.consume(end).trim();
         let key = key.strip_prefix("export ").map_or(key, str::trim_start);
         let key = validate_key(key, start_line)?;
+
         if !has_value {
             return Ok(Some((key, None)));
         }
+
         self.consume(1);
         let value = match self.read_value(start_line)? {
             RawValue::SingleQuoted(text) => text.to_owned(),
@@ -87,6 +94,7 @@ impl<'a> Parser<'a> {
                 self.expand(text, Escapes::Enabled, variables, start_line)?
             }
         };
+
         Ok(Some((key, Some(value))))
     }
 
@@ -109,6 +117,7 @@ impl<'a> Parser<'a> {
                 (_, None) => self.expand_placeholder(rest, variables, start_line)?,
             };
             out.push_str(&replacement);
+
             if out.len() > self.remaining_budget {
                 let message =
                     format!("expanded values are longer than {MAX_TOTAL_SIZE} bytes in total");
@@ -116,6 +125,7 @@ impl<'a> Parser<'a> {
             }
             rest = &rest[length..];
         }
+
         out.push_str(rest);
         self.remaining_budget = self.remaining_budget.saturating_sub(out.len());
         Ok(out)
@@ -131,23 +141,25 @@ impl<'a> Parser<'a> {
         if text.starts_with("$$") {
             return Ok(("$".into(), 2));
         }
+
         let Some(length) = interpolate::braced_length(text) else {
             return Ok(self.expand_unbraced(text, variables, start_line));
         };
+
         let raw = &text[..length];
         match interpolate::interpolate(raw, variables) {
             Ok(Interpolated { text, unset_variables, .. }) if unset_variables.is_empty() => {
                 Ok((text, length))
             }
             Ok(result) => {
-                self.warnings.extend(result.unset_variables.into_iter().map(|name| {
-                    (
-                        start_line,
-                        format!("variable {name} is not set: ${{{name}}} is left unexpanded"),
-                    )
-                }));
+                for name in result.unset_variables {
+                    let warning =
+                        format!("variable {name} is not set: ${{{name}}} is left unexpanded");
+                    self.warnings.push((start_line, warning));
+                }
                 Ok((raw.to_owned(), length))
             }
+            // Text such as `${!x}` is not a reference, so its dollar sign is literal.
             Err(interpolate::InterpolateError::InvalidTemplate(_)) => Ok(("$".into(), 1)),
             Err(interpolate::InterpolateError::RequiredMissing { name, .. }) => {
                 Err(error(start_line, format!("required variable {name} is not set")))
@@ -168,12 +180,15 @@ impl<'a> Parser<'a> {
         let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let end = text[1..].find(|c| !is_name_char(c)).map_or(text.len(), |end| end + 1);
         let name = &text[1..end];
+
         if name.is_empty() || name.starts_with(|c: char| c.is_ascii_digit()) {
             return ("$".into(), 1);
         }
+
         if let Some(value) = variables.get(name) {
             return (value.clone(), end);
         }
+
         let warning = "dollar sign is treated literally because the variable it references is not \
                        set: use single quotes if this is intended";
         let warning = (start_line, warning.to_owned());
@@ -199,11 +214,13 @@ impl<'a> Parser<'a> {
     fn read_value(&mut self, start_line: usize) -> Result<RawValue<'a>, DotenvError> {
         let indent = self.input.len() - self.input.trim_start_matches([' ', '\t']).len();
         self.consume(indent);
+
         let text = match self.input.chars().next() {
             Some('\'') => RawValue::SingleQuoted(self.read_quoted('\'', start_line)?),
             Some('"') => RawValue::DoubleQuoted(self.read_quoted('"', start_line)?),
             _ => return Ok(RawValue::Unquoted(self.rest_of_line())),
         };
+
         let rest = self.rest_of_line();
         if rest.is_empty() {
             Ok(text)
@@ -215,6 +232,7 @@ impl<'a> Parser<'a> {
     /// Reads a quoted string, which may span multiple lines.
     fn read_quoted(&mut self, quote: char, start_line: usize) -> Result<&'a str, DotenvError> {
         self.consume(1);
+
         let mut escaped = false;
         for (index, c) in self.input.char_indices() {
             if c == quote && !escaped {
@@ -222,6 +240,7 @@ impl<'a> Parser<'a> {
                 self.consume(1);
                 return Ok(inside);
             }
+            // A backslash escapes only inside double quotes, and only if it is not escaped itself.
             escaped = quote == '"' && c == '\\' && !escaped;
         }
         Err(error(start_line, format!("unterminated {quote} quote")))
@@ -231,11 +250,16 @@ impl<'a> Parser<'a> {
     fn rest_of_line(&mut self) -> &'a str {
         let end = self.input.find('\n').unwrap_or(self.input.len());
         let line = self.consume(end);
-        let comment_start = line
-            .char_indices()
-            .zip(format!(" {line}").chars())
-            .find_map(|((index, c), before)| (c == '#' && before.is_whitespace()).then_some(index));
-        line[..comment_start.unwrap_or(line.len())].trim()
+
+        // `#` starts a comment only at the start or after whitespace, so `a#b` is a value.
+        let mut previous = ' ';
+        for (index, c) in line.char_indices() {
+            if c == '#' && previous.is_whitespace() {
+                return line[..index].trim();
+            }
+            previous = c;
+        }
+        line.trim()
     }
 
     /// Consumes `length` bytes of input and updates the line number.

@@ -26,6 +26,7 @@ pub struct EnvFile {
 /// Parses an env file. A name without a value is resolved with `lookup`, the caller's environment, and is skipped if unset.
 pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvFile, EnvFileError> {
     let mut file = EnvFile::default();
+    // Some Windows editors start a file with a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     for (index, line) in text.split('\n').enumerate() {
         let line_number = index + 1;
@@ -33,11 +34,14 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let (name, value) = match line.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (line, None),
         };
-        check_name(name).map_err(|message| EnvFileError { line: line_number, message })?;
+        check_name(name)
+            .map_err(|error| EnvFileError { line: line_number, message: error.to_string() })?;
+
         let is_quoted = value.as_deref().is_some_and(is_quoted);
         match value.or_else(|| lookup(name)) {
             Some(value) if value.contains('\0') => {
@@ -51,6 +55,7 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
                  skipping it"
             )),
         }
+
         if is_quoted {
             file.warnings.push(format!(
                 "line {line_number}: the quotes around {name} are part of its value: remove them \
@@ -58,19 +63,32 @@ pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvF
             ));
         }
     }
+
     Ok(file)
 }
 
-fn check_name(name: &str) -> Result<(), String> {
-    let is_invalid = |c: char| c.is_whitespace() || c.is_control();
-    match name.strip_prefix("export ") {
-        Some(_) => Err("remove \"export\": expected NAME=VALUE".into()),
-        None if name.is_empty() => Err("missing variable name: expected NAME=VALUE".into()),
-        None if name.contains(is_invalid) => {
-            Err("variable name contains whitespace: expected NAME=VALUE".into())
-        }
-        None => Ok(()),
+/// The reason why the text before `=` is not a variable name.
+#[derive(Debug, thiserror::Error)]
+enum NameError {
+    #[error("remove \"export\": expected NAME=VALUE")]
+    Export,
+    #[error("missing variable name: expected NAME=VALUE")]
+    Missing,
+    #[error("variable name contains whitespace: expected NAME=VALUE")]
+    Whitespace,
+}
+
+fn check_name(name: &str) -> Result<(), NameError> {
+    if name.starts_with("export ") {
+        return Err(NameError::Export);
     }
+    if name.is_empty() {
+        return Err(NameError::Missing);
+    }
+    if name.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Err(NameError::Whitespace);
+    }
+    Ok(())
 }
 
 fn is_quoted(value: &str) -> bool {

@@ -15,6 +15,21 @@ const MAX_TEXT_SIZE: usize = 4 << 20;
 /// Variables by name.
 pub type Variables = BTreeMap<String, String>;
 
+/// The reason why a path cannot be the source of a bind mount.
+#[derive(Debug, thiserror::Error)]
+pub enum BindSourceError {
+    #[error(
+        "bind source \"{0}\" must be absolute, because local files are not available on the \
+         nodes: use a config for a file, a named volume for data, or build the files into the image"
+    )]
+    Relative(String),
+    #[error(
+        "bind source \"{given}\" resolves to a path that is not valid UTF-8: {}",
+        path.display()
+    )]
+    NotUtf8 { given: String, path: PathBuf },
+}
+
 /// Resolves the relative paths and variables of a merged document.
 pub struct LoadContext {
     pub access: Arc<dyn FileAccess>,
@@ -60,19 +75,16 @@ impl LoadContext {
     }
 
     /// Resolves the source of a bind mount, which is a path on the node that runs the task.
-    pub fn resolve_bind_source(&self, source: &str) -> Result<String, String> {
+    pub fn resolve_bind_source(&self, source: &str) -> Result<String, BindSourceError> {
         if !source.starts_with('/') && !self.access.is_host() {
-            return Err(format!(
-                "bind source \"{source}\" must be absolute, because local files are not available \
-                 on the nodes: use a config for a file, a named volume for data, or build the \
-                 files into the image"
-            ));
+            return Err(BindSourceError::Relative(source.to_owned()));
         }
+
         let path = self.resolve_path(source);
-        path.to_str().map(str::to_owned).ok_or_else(|| {
-            let path = path.display();
-            format!("bind source \"{source}\" resolves to a path that is not valid UTF-8: {path}")
-        })
+        match path.to_str() {
+            Some(text) => Ok(text.to_owned()),
+            None => Err(BindSourceError::NotUtf8 { given: source.to_owned(), path }),
+        }
     }
 }
 
@@ -81,6 +93,7 @@ pub fn from_working_dir(access: &dyn FileAccess, path: &Path) -> Result<PathBuf,
     if !access.is_host() {
         return Ok(path::clean(path));
     }
+
     let absolute = std::path::absolute(Path::new(".").join(path)).map_err(|error| {
         Diagnostic::global(format!("failed to resolve {}: {error}", path.display()))
     })?;
@@ -113,10 +126,17 @@ pub fn apply_dotenv(
         path: String::new(),
         message: error.message,
     })?;
+
     for (line, warning) in parsed.warnings {
         report.warn(&position_at(line), "", warning);
     }
-    let entries = parsed.entries.into_iter().filter(|(key, _)| !inherited.contains_key(key));
-    env.extend(entries.filter_map(|(key, value)| Some((key, value?))));
+
+    for (key, value) in parsed.entries {
+        if let Some(value) = value
+            && !inherited.contains_key(&key)
+        {
+            env.insert(key, value);
+        }
+    }
     Ok(())
 }

@@ -60,7 +60,8 @@ pub fn interpolate(
 /// Returns the length of the `${…}` placeholder at the start of `text`.
 pub(crate) fn braced_length(text: &str) -> Option<usize> {
     let inside = text.strip_prefix("${")?;
-    find_closing_brace(inside).ok()?.map(|end| end + 3)
+    let end = find_closing_brace(inside).ok()??;
+    Some("${".len() + end + "}".len())
 }
 
 struct Interpolator<'a> {
@@ -76,16 +77,18 @@ impl Interpolator<'_> {
             text.push_str(&rest[..dollar]);
             let placeholder = &rest[dollar..];
             let after_dollar = &placeholder[1..];
+
             if let Some(escaped) = after_dollar.strip_prefix('$') {
                 text.push('$');
                 rest = escaped;
             } else if let Some(inside) = after_dollar.strip_prefix('{') {
-                let end =
-                    find_closing_brace(inside).map_err(|TooDeep| invalid_template(placeholder))?;
-                let end = end
-                    .or_else(|| inside.find('}'))
-                    .ok_or_else(|| invalid_template(placeholder))?;
-                let braced = &placeholder[..end + 3];
+                // If a nested `${` is never closed, the first `}` ends the placeholder.
+                let end = match find_closing_brace(inside) {
+                    Ok(Some(end)) => end,
+                    Ok(None) => inside.find('}').ok_or_else(|| invalid_template(placeholder))?,
+                    Err(TooDeep) => return Err(invalid_template(placeholder)),
+                };
+                let braced = &placeholder[.."${".len() + end + "}".len()];
                 text.push_str(&self.evaluate(&inside[..end], braced, depth)?);
                 rest = &inside[end + 1..];
             } else if name_length(after_dollar) == 0 {
@@ -97,8 +100,10 @@ impl Interpolator<'_> {
                 text.push_str(&self.evaluate(&after_dollar[..end], placeholder, depth)?);
                 rest = &after_dollar[end..];
             }
+
             check_length(&text)?;
         }
+
         text.push_str(rest);
         Ok(text)
     }
@@ -109,6 +114,7 @@ impl Interpolator<'_> {
         if let Some(value) = text.strip_prefix('$').and_then(|name| self.env.get(name)) {
             return Ok(value.clone());
         }
+
         let mut out = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(dollar) = rest.find('$') {
@@ -126,9 +132,11 @@ impl Interpolator<'_> {
                     length
                 }
             };
+
             check_length(&out)?;
             rest = &rest[length..];
         }
+
         out.push_str(rest);
         Ok(out)
     }
@@ -156,6 +164,7 @@ impl Interpolator<'_> {
         if name_len == 0 || !operator.starts_with(['-', '?']) {
             return name_len;
         }
+
         let end = after_dollar.find('}').unwrap_or(after_dollar.len());
         self.out.unbraced_defaults.push(format!("${}", &after_dollar[..end]));
         end
@@ -172,6 +181,8 @@ impl Interpolator<'_> {
         if name.is_empty() || depth > MAX_DEPTH {
             return Err(invalid_template(placeholder));
         }
+
+        // As in the shell, a colon before the operator makes an empty variable count as unset.
         let (empty_is_unset, operator) = match rest.strip_prefix(':') {
             Some(operator) => (true, operator),
             None => (false, rest),
@@ -179,6 +190,7 @@ impl Interpolator<'_> {
         let value =
             self.env.get(name).filter(|value| !(empty_is_unset && value.is_empty())).cloned();
         let argument = operator.get(1..).unwrap_or_default();
+
         match (operator.chars().next(), value) {
             (None, _) if empty_is_unset => Err(invalid_template(placeholder)),
             (None, Some(value)) | (Some('-' | '?'), Some(value)) => Ok(value),
@@ -231,6 +243,7 @@ fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
     let mut bytes = text.bytes().enumerate().peekable();
     while let Some((index, byte)) = bytes.next() {
         match (byte, bytes.peek()) {
+            // `$$` is an escaped dollar sign, so `$${` opens nothing.
             (b'$', Some((_, b'$'))) => {
                 bytes.next();
             }

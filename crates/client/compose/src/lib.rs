@@ -63,6 +63,7 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
     if options.access.is_partial() && !report.unset_variables.is_empty() {
         return Err(report.into_unset_variable_errors());
     }
+
     let converted = convert::convert(&root, &name?, &context, &mut report);
     if converted.services.is_empty() && report.errors.is_empty() {
         report.errors.push(Diagnostic::global(match profiles.defined.as_slice() {
@@ -70,6 +71,7 @@ pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
             names => format!("no service is enabled: select a profile: {}", names.join(", ")),
         }));
     }
+
     let (stack, warnings) = report.finish(converted)?;
     Ok(Stack { warnings, sources, profiles: profiles.enabled, ..stack })
 }
@@ -103,24 +105,37 @@ pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, Comp
     let mut report = Report::default();
     let Project { mut root, context, name, profiles, .. } =
         Project::read(options, interpolate, &mut report)?;
+
     if interpolate {
         convert::check_extensions(&root, name.as_deref().unwrap_or("stack"), &context, &mut report);
     }
+
     resolve_paths::warn_dotenv_only(&root, &context, &options.variables, &mut report);
     resolve_paths::resolve(&mut root, &context, interpolate);
     let (mut root, warnings) = report.finish(root)?;
+
     if interpolate {
+        // The output is interpolated again when it is deployed.
         variables::escape_dollar_signs(&mut root, "");
         root.remove("name");
     }
-    if let (Ok(name), None) = (name, root.get("name")) {
+    if let Ok(name) = name
+        && root.get("name").is_none()
+    {
         root.push(Entry::new("name", Node::quoted(name, &root.position)));
     }
+
     let mut services: Vec<_> =
         root.children_mut("services").iter().map(|service| service.key.clone()).collect();
     services.sort();
-    let (text, json) = (render::render(&root), render::to_json(&root));
-    Ok(Rendered { text, json, services, profiles: profiles.defined, warnings })
+
+    Ok(Rendered {
+        text: render::render(&root),
+        json: render::to_json(&root),
+        services,
+        profiles: profiles.defined,
+        warnings,
+    })
 }
 
 #[cfg(test)]

@@ -84,14 +84,19 @@ pub fn read_top_level(
     if sources.len() > MAX_DOCUMENTS {
         return Err(Diagnostic::global(document_limit_message()).into());
     }
-    let (mut state, mut files, mut errors) = (State::default(), Vec::new(), Vec::new());
+
+    let mut state = State::default();
+    let mut files = Vec::new();
+    let mut errors = Vec::new();
     for source in sources {
         match state.read_source(source, context) {
             Ok(file) => files.push(file),
+            // Every remaining file would exceed the limit too.
             Err(error) if state.is_exhausted() => return Err(error.into()),
             Err(error) => errors.push(error),
         }
     }
+
     if errors.is_empty() { Ok((files, state)) } else { Err(ComposeErrors(errors)) }
 }
 
@@ -114,9 +119,10 @@ impl State {
     ) -> Result<ParsedFile, Diagnostic> {
         match source {
             Source::Stdin(text) => {
-                let name = match self.source_names.contains("<stdin>") {
-                    true => format!("<stdin {}>", self.sources.len() + 1),
-                    false => "<stdin>".to_owned(),
+                let name = if self.source_names.contains("<stdin>") {
+                    format!("<stdin {}>", self.sources.len() + 1)
+                } else {
+                    "<stdin>".to_owned()
                 };
                 let file = ComposeFile { name, text: text.clone(), referenced: false };
                 self.parse(context.resolve_path(&file.name), file.name.as_str().into(), file)
@@ -145,9 +151,12 @@ impl State {
                 let message = format!("expected a map, not {}", document.type_description());
                 return Err(error_at(document, "", message));
             }
+
+            // The text is stored once per file, so only the first document pays for it.
             let text_bytes = if index == 0 { file.text.len() } else { 0 };
             self.charge(1, text_bytes + document.memory_bytes(), &View::new(document, ""))?;
         }
+
         if self.source_names.insert(file.name.clone()) {
             self.sources.push(file);
         }
@@ -163,6 +172,7 @@ impl State {
     ) -> Result<(), Diagnostic> {
         self.document_count += documents;
         self.total_bytes += bytes;
+
         if self.document_count > MAX_DOCUMENTS {
             return Err(cause.error(document_limit_message()));
         }
@@ -198,6 +208,7 @@ impl Loader<'_> {
             }
             self.include_chain.pop();
         }
+
         Ok(merged.ok_or_else(|| Diagnostic::global("no Compose file specified".into()))?)
     }
 
@@ -208,12 +219,16 @@ impl Loader<'_> {
         scope: Scope<'_>,
         check_keys: bool,
     ) -> Result<(), ComposeErrors> {
-        let (interpolate, initial_bytes) = (self.settings.interpolate, document.memory_bytes());
+        let interpolate = self.settings.interpolate;
+        let initial_bytes = document.memory_bytes();
+
         document.clear_reset_values();
-        let is_interpolated = match interpolate {
-            true => variables::interpolate_tree(document, "", scope.env, self.report),
-            false => variables::interpolate_references(document, scope.env, self.report),
+        let is_interpolated = if interpolate {
+            variables::interpolate_tree(document, "", scope.env, self.report)
+        } else {
+            variables::interpolate_references(document, scope.env, self.report)
         };
+
         if check_keys {
             check::check_names(document, self.report);
         }
@@ -221,12 +236,16 @@ impl Loader<'_> {
             // Stop here to avoid follow-on errors from the values that failed to interpolate.
             return Err(ComposeErrors(std::mem::take(&mut self.report.errors)));
         }
+
         let mut normalizer = Normalizer { report: self.report, keep_variables: !interpolate };
         normalize::normalize(document, &mut normalizer);
-        // Rebasing repeats the directory in every path.
+
+        // Rebasing repeats the directory in every path. That is charged in advance, so that a long
+        // directory and many paths fail before the memory is allocated.
         let rebased_bytes = resolve_paths::count(document) * scope.dir.as_os_str().len();
         let added_bytes = document.memory_bytes().saturating_sub(initial_bytes) + rebased_bytes;
         self.state.charge(0, added_bytes, &View::new(document, ""))?;
+
         resolve_paths::rebase(document, scope.dir, interpolate);
         merge::remove_repeated_items(document, "");
         Ok(())
@@ -265,6 +284,7 @@ impl Loader<'_> {
         let path = self.resolve(file);
         let text = self.settings.context.read_text(&path);
         let text = text.map_err(|error| self.read_error(file, reference, &error))?;
+
         let source = ComposeFile { name: file.display().to_string(), text, referenced: true };
         let name = self.display_path(file).display().to_string();
         self.state.parse(path, name.into(), source)

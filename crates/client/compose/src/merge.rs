@@ -62,6 +62,7 @@ pub fn merge_document(merged: &mut Option<Node>, document: Node) -> &mut Node {
 
 /// Merges two values whose location matches the schema pattern `pattern`, such as `services.*.ports`.
 pub fn merge(base: &mut Node, overriding: Node, pattern: &str) {
+    // The options of one logging driver are meaningless to another, so they are not merged.
     if overriding.merge_mode != MergeMode::Merge
         || REPLACED_KEYS.contains(&pattern)
         || (pattern == "services.*.logging" && changes_driver(base, &overriding))
@@ -69,6 +70,7 @@ pub fn merge(base: &mut Node, overriding: Node, pattern: &str) {
         *base = overriding;
         return;
     }
+
     match (&mut base.value, overriding.value) {
         (Value::Map(entries), Value::Map(incoming)) => merge_map(entries, incoming, pattern),
         (Value::List(items), Value::List(incoming)) if pattern == "networks.*.ipam.config" => {
@@ -110,9 +112,14 @@ fn child_pattern(parent_pattern: &str, key: &str) -> String {
 }
 
 fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
-    let identities = items.iter().map(|item| item_identity(item, pattern)).enumerate();
-    let mut indices: HashMap<String, usize> =
-        identities.filter_map(|(index, identity)| Some((identity?, index))).collect();
+    let mut indices = HashMap::new();
+    for (index, item) in items.iter().enumerate() {
+        if let Some(identity) = item_identity(item, pattern) {
+            indices.insert(identity, index);
+        }
+    }
+
+    // Each base item is replaced at most once, so a conflict within one file remains visible.
     for node in incoming {
         match item_identity(&node, pattern).and_then(|identity| indices.remove(&identity)) {
             Some(index) => items[index] = node,
@@ -123,16 +130,23 @@ fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
 
 /// The overriding list selects the subnets. Each inherits the settings of the same subnet in `base`.
 fn merge_subnets(base: Vec<Node>, incoming: Vec<Node>) -> Vec<Node> {
-    let subnet = |pool: &Node| pool.get("subnet").and_then(Node::scalar).map(str::to_owned);
     let mut base: HashMap<_, _> = base.into_iter().map(|pool| (subnet(&pool), pool)).collect();
-    let inherit = |pool: Node| match base.remove(&subnet(&pool)) {
-        Some(mut merged) => {
-            merge(&mut merged, pool, "networks.*.ipam.config.[]");
-            merged
+
+    let mut pools = Vec::new();
+    for pool in incoming {
+        match base.remove(&subnet(&pool)) {
+            Some(mut merged) => {
+                merge(&mut merged, pool, "networks.*.ipam.config.[]");
+                pools.push(merged);
+            }
+            None => pools.push(pool),
         }
-        None => pool,
-    };
-    incoming.into_iter().map(inherit).collect()
+    }
+    pools
+}
+
+fn subnet(pool: &Node) -> Option<String> {
+    pool.get("subnet")?.scalar().map(str::to_owned)
 }
 
 /// Removes exact repetitions from the lists below `node` that are merged by a unique key. Conflicting items in one file remain,
@@ -147,8 +161,14 @@ pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
         Value::List(items) if items.len() > 1 => {
             let mut seen = HashSet::new();
             items.retain(|item| {
-                item_identity(item, pattern).is_none()
-                    || seen.insert(item.scalar().map_or_else(|| render::render(item), Into::into))
+                if item_identity(item, pattern).is_none() {
+                    return true;
+                }
+                let text = match item.scalar() {
+                    Some(text) => text.to_owned(),
+                    None => render::render(item),
+                };
+                seen.insert(text)
             });
         }
         _ => {}
@@ -157,34 +177,67 @@ pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
 
 /// Returns the key that identifies a list item for merging, or `None` if the item is always appended.
 fn item_identity(node: &Node, pattern: &str) -> Option<String> {
-    let field = |key: &str| node.get(key).and_then(Node::scalar).filter(|text| !text.is_empty());
-    let clean = |dir: &str, text: &str| path::join(Path::new(dir), text).display().to_string();
-    Some(match (pattern.strip_prefix("services.*.")?, node.scalar()) {
-        (_, Some(text)) if SETS.contains(&pattern) => text.to_owned(),
-        ("extra_hosts" | "build.extra_hosts", Some(text)) => text.replacen(['=', ':'], "=", 1),
-        ("tmpfs", Some(text)) => clean("/", text.split(':').next()?),
-        ("devices", Some(text)) => text.split(':').take(2).last()?.to_owned(),
-        ("devices", None) => field("target").or(field("source"))?.to_owned(),
-        ("env_file", None) => clean("", field("path")?),
-        ("volumes", None) => clean("/", field("target")?),
-        ("secrets", None) if field("x-env").is_some() => field("x-env")?.to_owned(),
-        ("secrets", None) => clean("/run/secrets", field("target").or(field("source"))?),
-        ("configs", None) => clean("/", field("target").or(field("source"))?),
-        ("ports", None) => {
-            let (address, protocol) = (field("host_ip").unwrap_or("0.0.0.0"), field("protocol"));
-            let protocol = protocol.unwrap_or("tcp");
-            // Docker Compose also compares the target, but one port cannot be published twice. Docker Swarm replaces it as well.
-            match field("published").filter(|port| *port != "0") {
-                Some(published) => format!("{address} {protocol} {published}"),
-                None => format!("{address} {protocol} ->{}", field("target")?),
+    let key = pattern.strip_prefix("services.*.")?;
+    match node.scalar() {
+        Some(text) if SETS.contains(&pattern) => Some(text.to_owned()),
+        Some(text) => string_identity(key, text),
+        None => map_identity(key, node),
+    }
+}
+
+/// Returns the identity of a string in the service's list `key`.
+fn string_identity(key: &str, text: &str) -> Option<String> {
+    match key {
+        // `name:address` and `name=address` are the same entry.
+        "extra_hosts" | "build.extra_hosts" => Some(text.replacen(['=', ':'], "=", 1)),
+        // `target[:options]`
+        "tmpfs" => Some(clean_path("/", text.split(':').next()?)),
+        // `source[:target[:permissions]]`, where the target defaults to the source.
+        "devices" => Some(text.split(':').take(2).last()?.to_owned()),
+        _ => None,
+    }
+}
+
+/// Returns the identity of a map in the service's list `key`, usually its path in the container.
+fn map_identity(key: &str, item: &Node) -> Option<String> {
+    let target = text_field(item, "target");
+    let target_or_source = target.or(text_field(item, "source"));
+
+    match key {
+        "devices" => Some(target_or_source?.to_owned()),
+        "env_file" => Some(clean_path("", text_field(item, "path")?)),
+        "volumes" => Some(clean_path("/", target?)),
+        "secrets" => match text_field(item, "x-env") {
+            Some(variable) => Some(variable.to_owned()),
+            None => Some(clean_path("/run/secrets", target_or_source?)),
+        },
+        "configs" => Some(clean_path("/", target_or_source?)),
+        "ports" => {
+            let address = text_field(item, "host_ip").unwrap_or("0.0.0.0");
+            let protocol = text_field(item, "protocol").unwrap_or("tcp");
+            // Docker Compose also compares the target, but one port cannot be published twice.
+            // Docker Swarm replaces it as well.
+            match text_field(item, "published") {
+                None | Some("0") => Some(format!("{address} {protocol} ->{}", target?)),
+                Some(published) => Some(format!("{address} {protocol} {published}")),
             }
         }
-        _ => return None,
-    })
+        _ => None,
+    }
+}
+
+/// Returns the value of `key` if it is a scalar that is not empty.
+fn text_field<'a>(map: &'a Node, key: &str) -> Option<&'a str> {
+    map.get(key)?.scalar().filter(|text| !text.is_empty())
+}
+
+fn clean_path(dir: &str, text: &str) -> String {
+    path::join(Path::new(dir), text).display().to_string()
 }
 
 /// Returns whether both `logging` sections specify a driver and the drivers differ.
 fn changes_driver(base: &Node, overriding: &Node) -> bool {
-    let driver = |node: &Node| node.get("driver").and_then(Node::scalar).map(str::to_owned);
-    matches!((driver(base), driver(overriding)), (Some(a), Some(b)) if a != b)
+    let base = base.get("driver").and_then(Node::scalar);
+    let overriding = overriding.get("driver").and_then(Node::scalar);
+    base.is_some() && overriding.is_some() && base != overriding
 }

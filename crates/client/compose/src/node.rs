@@ -55,6 +55,10 @@ impl Entry {
     pub fn new(key: impl Into<String>, node: Node) -> Self {
         Self { key: key.into(), position: node.position.clone(), node }
     }
+
+    fn memory_bytes(&self) -> usize {
+        NODE_OVERHEAD_BYTES + self.key.len() + self.node.memory_bytes()
+    }
 }
 
 impl Node {
@@ -126,12 +130,11 @@ impl Node {
 
     /// Returns the estimated memory use of the tree.
     pub fn memory_bytes(&self) -> usize {
-        let entry_bytes = |e: &Entry| NODE_OVERHEAD_BYTES + e.key.len() + e.node.memory_bytes();
         let content_bytes: usize = match &self.value {
             Value::Null => 0,
             Value::Scalar(scalar) => scalar.text.len(),
             Value::List(items) => items.iter().map(Self::memory_bytes).sum(),
-            Value::Map(entries) => entries.iter().map(entry_bytes).sum(),
+            Value::Map(entries) => entries.iter().map(Entry::memory_bytes).sum(),
         };
         NODE_OVERHEAD_BYTES + content_bytes
     }
@@ -149,7 +152,9 @@ impl Node {
             }
             Value::List(items) => {
                 items.retain(|item| item.merge_mode != MergeMode::Reset);
-                items.iter_mut().for_each(Self::clear_reset_values);
+                for item in items {
+                    item.clear_reset_values();
+                }
             }
             Value::Null | Value::Scalar(_) => {}
         }
@@ -161,9 +166,15 @@ impl Node {
         match &mut self.value {
             Value::Map(entries) => {
                 entries.retain(|entry| entry.node.merge_mode != MergeMode::Reset);
-                entries.iter_mut().for_each(|entry| entry.node.remove_tags());
+                for entry in entries {
+                    entry.node.remove_tags();
+                }
             }
-            Value::List(items) => items.iter_mut().for_each(Self::remove_tags),
+            Value::List(items) => {
+                for item in items {
+                    item.remove_tags();
+                }
+            }
             Value::Null | Value::Scalar(_) => {}
         }
     }

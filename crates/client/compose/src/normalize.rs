@@ -67,27 +67,20 @@ const SERVICE_RULES: &[(&[&str], NormalizeFn)] = &[
 
 /// Normalizes one file in place.
 pub fn normalize(root: &mut Node, normalizer: &mut Normalizer<'_>) {
-    for (name, service, path) in section_entries(root, "services") {
+    for service in root.children_mut("services") {
+        let path = join_path("services", &service.key);
         for (keys, rule) in SERVICE_RULES {
-            apply_rule(service, keys, &join_path(&path, &name), *rule, normalizer);
+            apply_rule(&mut service.node, keys, &path, *rule, normalizer);
         }
     }
-    for section_name in ["networks", "volumes", "secrets", "configs"] {
-        for (name, object, path) in section_entries(root, section_name) {
-            let path = join_path(&path, &name);
-            apply_rule(object, &["labels"], &path, pairs_to_map, normalizer);
-            normalize_external(object);
-        }
-    }
-}
 
-/// Returns the name and value of each entry in the top-level section `key`, along with the key path of the section.
-fn section_entries<'a>(
-    root: &'a mut Node,
-    key: &'a str,
-) -> impl Iterator<Item = (String, &'a mut Node, String)> {
-    let entries = root.get_mut(key).map(Node::entries_mut).unwrap_or_default();
-    entries.iter_mut().map(move |entry| (entry.key.clone(), &mut entry.node, key.to_owned()))
+    for section in ["networks", "volumes", "secrets", "configs"] {
+        for object in root.children_mut(section) {
+            let path = join_path(section, &object.key);
+            apply_rule(&mut object.node, &["labels"], &path, pairs_to_map, normalizer);
+            normalize_external(&mut object.node);
+        }
+    }
 }
 
 /// Applies `rule` to the value reached by following `keys` from `node`, if that value exists.
@@ -110,9 +103,12 @@ fn apply_rule(
         }
         return;
     };
+
     if *first == EACH_ITEM {
         let Value::List(items) = &mut node.value else { return };
-        items.iter_mut().for_each(|item| apply_rule(item, rest, path, rule, normalizer));
+        for item in items {
+            apply_rule(item, rest, path, rule, normalizer);
+        }
     } else if let Some(child) = node.get_mut(first) {
         apply_rule(child, rest, &join_path(path, first), rule, normalizer);
     }
@@ -130,9 +126,12 @@ fn pairs_to_map(view: &View<'_>, _: &mut Normalizer<'_>) -> Result<Option<Value>
             Some((key, value)) => (key, Node::quoted(value, position)),
             None => (text, Node::new(Value::Null, position)),
         };
+
         if key.is_empty() {
             return Err(item.error(format!("\"{text}\": expected KEY=value")));
         }
+
+        // If a key is repeated, the last value applies.
         entries.retain(|entry| entry.key != key);
         entries.push(Entry::new(key, value));
     }
@@ -221,6 +220,7 @@ fn split_command(
     };
     let args =
         shlex::split(text).ok_or_else(|| view.error(format!("\"{text}\": unterminated quote")))?;
+
     // `shlex` silently drops shell comments. To detect one, split the string again with every `#` replaced and check
     // whether that yields more arguments.
     if shlex::split(&text.replace('#', "_"))
@@ -229,6 +229,7 @@ fn split_command(
         let message = "text after # is treated as a shell comment and ignored: quote it to keep it";
         normalizer.report.warn(&view.node.position, &view.path, message);
     }
+
     let args = args.into_iter().map(|arg| Node::quoted(arg, &view.node.position)).collect();
     Ok(Some(Value::List(args)))
 }
@@ -249,6 +250,7 @@ fn normalize_external(object: &mut Node) {
     let Some(name) = object.get("external").and_then(|node| node.get("name")).cloned() else {
         return;
     };
+
     let Value::Map(entries) = &mut object.value else { return };
     for entry in entries.iter_mut().filter(|entry| entry.key == "external") {
         entry.node.value = Node::unquoted(true, &entry.position).value;

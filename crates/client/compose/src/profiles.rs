@@ -30,28 +30,36 @@ pub fn apply(
     report: &mut Report,
 ) -> Selection {
     let mut enabled: BTreeSet<&str> = requested.iter().map(String::as_str).collect();
-    if let Some(list) = env.get("COMPOSE_PROFILES").filter(|_| requested.is_empty()) {
+    if requested.is_empty()
+        && let Some(list) = env.get("COMPOSE_PROFILES")
+    {
         enabled.extend(list.split(',').map(str::trim));
     }
     enabled.remove("");
-    let (mut defined, mut disabled) = (BTreeSet::<String>::new(), HashSet::<String>::new());
+
+    let mut defined = BTreeSet::<String>::new();
+    let mut disabled = HashSet::<String>::new();
     for (entry, service) in services(root) {
-        let profiles = report.parse_field(&service, "profiles", View::strings).unwrap_or_default();
+        let profiles = report.field_or_default(&service, "profiles", View::strings);
         let is_selected = profiles.iter().any(|profile| enabled.contains(profile.as_str()));
+        // As in Compose, a service without profiles is always enabled.
         if !(profiles.is_empty() || is_selected || enabled.contains(ALL)) {
             disabled.insert(entry.key.clone());
         }
         defined.extend(profiles);
     }
+
     for name in requested.iter().filter(|name| !["", ALL].contains(&name.as_str())) {
         if !defined.contains(name) {
             report.warnings.push(format!("no service has the profile {name:?}"));
         }
     }
+
     if !disabled.is_empty() {
         check_dependencies(root, &disabled, report);
         remove_services(root, &disabled);
     }
+
     let enabled = enabled.into_iter().map(str::to_owned).collect();
     Selection { enabled, defined: defined.into_iter().collect() }
 }
@@ -84,13 +92,23 @@ fn check_dependencies(root: &Node, disabled: &HashSet<String>, report: &mut Repo
 
 fn remove_services(root: &mut Node, disabled: &HashSet<String>) {
     for section in SECTIONS {
-        let (mut unused, mut used) = (HashSet::<String>::new(), HashSet::<String>::new());
+        let mut used_by_disabled = HashSet::<String>::new();
+        let mut used_by_enabled = HashSet::<String>::new();
         for (entry, service) in services(root) {
-            let keys = if disabled.contains(&entry.key) { &mut unused } else { &mut used };
-            keys.extend(referenced_keys(&service, section));
+            let keys = referenced_keys(&service, section);
+            if disabled.contains(&entry.key) {
+                used_by_disabled.extend(keys);
+            } else {
+                used_by_enabled.extend(keys);
+            }
         }
-        retain(root, section, |key| used.contains(key) || !unused.contains(key));
+
+        // An object that no service references stays.
+        retain(root, section, |key| {
+            used_by_enabled.contains(key) || !used_by_disabled.contains(key)
+        });
     }
+
     retain(root, "services", |key| !disabled.contains(key));
 }
 
@@ -108,6 +126,7 @@ fn referenced_keys(service: &View<'_>, section: &str) -> Vec<String> {
             Value::Null | Value::Scalar(_) => {}
         }
     }
+
     if section == "secrets" {
         keys.extend(crate::convert::route_secret_keys(service));
     }

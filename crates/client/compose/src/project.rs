@@ -33,18 +33,25 @@ impl Project {
         report: &mut Report,
     ) -> Result<Self, ComposeErrors> {
         let explicit_name = options.name.as_deref().map(validate_name).transpose();
-        let explicit_name = explicit_name.map_err(Diagnostic::global)?;
+        let explicit_name = explicit_name.map_err(|error| Diagnostic::global(error.to_string()))?;
+
         let inputs = discovery::discover(options, report)?;
         let mut context = LoadContext::new(options.access.clone(), &inputs.project_dir)?;
         context.env = inputs.env;
         let (files, mut state) = loader::read_top_level(&inputs.files, &context)?;
+
+        // The name is needed before merging, because the files can refer to it as a variable.
         let name = match explicit_name {
             Some(name) => Ok(name),
-            None => declared_name(&files, &context)?.map_or_else(|| directory_name(&context), Ok),
+            None => match declared_name(&files, &context)? {
+                Some(name) => Ok(name),
+                None => directory_name(&context),
+            },
         };
         if let Ok(name) = &name {
             context.env.insert(NAME_VARIABLE.to_owned(), name.clone());
         }
+
         let settings =
             loader::Settings { context: &context, display_dir: &inputs.project_dir, interpolate };
         let mut root = match loader::merge_files(files, settings, &mut state, report) {
@@ -55,6 +62,7 @@ impl Project {
             }
         };
         context.included_variables = state.included_variables;
+
         let profiles = profiles::apply(&mut root, &options.profiles, &context.env, report);
         report.parse_field(&View::new(&root, ""), "name", View::str);
         check::check(&root, report);
@@ -69,18 +77,24 @@ fn declared_name(
     context: &LoadContext,
 ) -> Result<Option<String>, Diagnostic> {
     if let Some(name) = context.env.get(NAME_VARIABLE).filter(|name| !name.is_empty()) {
-        let error = |message| Diagnostic::global(format!("{NAME_VARIABLE}: {message}"));
-        return validate_name(name).map(Some).map_err(error);
+        let name = validate_name(name)
+            .map_err(|error| Diagnostic::global(format!("{NAME_VARIABLE}: {error}")))?;
+        return Ok(Some(name));
     }
+
     let mut nodes = files.iter().flat_map(|file| &file.documents).filter_map(|d| d.get("name"));
     let Some(node) = nodes.rfind(|node| node.scalar().is_some_and(|text| !text.is_empty())) else {
         return Ok(None);
     };
-    let text = interpolate(node.scalar().unwrap_or_default(), &context.env);
-    match text.map_err(|error| error_at(node, "name", error))?.text.as_str() {
-        "" => Ok(None),
-        text => validate_name(&normalize(text)).map(Some).map_err(|e| error_at(node, "name", e)),
+    let template = node.scalar().unwrap_or_default();
+    let text =
+        interpolate(template, &context.env).map_err(|error| error_at(node, "name", error))?.text;
+    if text.is_empty() {
+        return Ok(None);
     }
+
+    let name = validate_name(&normalize(&text)).map_err(|error| error_at(node, "name", error))?;
+    Ok(Some(name))
 }
 
 fn directory_name(context: &LoadContext) -> Result<String, Diagnostic> {
@@ -101,9 +115,11 @@ fn normalize(name: &str) -> String {
     name.trim_start_matches(['_', '-']).to_owned()
 }
 
-fn validate_name(name: &str) -> Result<String, String> {
-    match swarm_api::name::validate_service(name) {
-        Ok(()) => Ok(name.to_owned()),
-        Err(error) => Err(format!("invalid stack name: {error}")),
-    }
+#[derive(Debug, thiserror::Error)]
+#[error("invalid stack name: {0}")]
+struct InvalidStackName(#[from] swarm_api::name::NameError);
+
+fn validate_name(name: &str) -> Result<String, InvalidStackName> {
+    swarm_api::name::validate_service(name)?;
+    Ok(name.to_owned())
 }

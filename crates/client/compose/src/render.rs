@@ -13,9 +13,10 @@ const MAX_IMPLICIT_KEY_LENGTH: usize = 1024;
 /// Renders `root` as a YAML document.
 pub fn render(root: &Node) -> String {
     let mut out = String::new();
-    match is_leaf(root) {
-        true => write_leaf(root, &mut out),
-        false => write_block(root, 0, KeyOrder::Sorted, &mut out),
+    if is_leaf(root) {
+        write_leaf(root, &mut out);
+    } else {
+        write_block(root, 0, KeyOrder::Sorted, &mut out);
     }
     out
 }
@@ -42,14 +43,13 @@ pub fn from_json(json: &Json) -> Node {
 pub fn to_json(node: &Node) -> Json {
     match &node.value {
         Value::Null => Json::Null,
-        Value::Scalar(Scalar { text, quoted }) => {
-            let literal = (!quoted).then(|| serde_json::from_str::<Json>(text).ok()).flatten();
-            let is_exact = |json: &Json| match json {
-                Json::Number(number) => *text == format!("{number}"),
-                other => other.is_boolean(),
-            };
-            literal.filter(is_exact).unwrap_or_else(|| Json::String(text.clone()))
-        }
+        Value::Scalar(Scalar { text, quoted: true }) => Json::String(text.clone()),
+        Value::Scalar(Scalar { text, quoted: false }) => match serde_json::from_str(text) {
+            Ok(Json::Bool(flag)) => Json::Bool(flag),
+            // A version such as `1.10` stays a string, because the number would read `1.1`.
+            Ok(Json::Number(number)) if *text == format!("{number}") => Json::Number(number),
+            _ => Json::String(text.clone()),
+        },
         Value::List(items) => items.iter().map(to_json).collect(),
         Value::Map(entries) => {
             Json::Object(entries.iter().map(|e| (e.key.clone(), to_json(&e.node))).collect())
@@ -77,6 +77,7 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                 if index > 0 || !out.ends_with("- ") {
                     out.extend(std::iter::repeat_n(' ', indent));
                 }
+
                 let key = format_scalar(&Scalar { text: entry.key.clone(), quoted: true });
                 if key.len() > MAX_IMPLICIT_KEY_LENGTH {
                     out.push_str(&format!("? {key}\n{}", " ".repeat(indent)));
@@ -84,6 +85,7 @@ fn write_block(node: &Node, indent: usize, order: KeyOrder, out: &mut String) {
                     out.push_str(&key);
                 }
                 out.push(':');
+
                 // The order of a service's networks determines DNS lookup priority.
                 let is_service_networks = indent == SERVICE_INDENT && entry.key == "networks";
                 let order = if is_service_networks { KeyOrder::Original } else { KeyOrder::Sorted };
@@ -149,15 +151,24 @@ fn format_scalar(scalar: &Scalar) -> String {
     {
         return text.clone();
     }
+
     // A JSON string is a valid double-quoted YAML string, except for characters that YAML would fold.
     let quoted = serde_json::Value::String(text.clone()).to_string();
-    let escape_char = |c: char| match c {
-        '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-            format!("\\u{:04x}", u32::from(c))
+    let mut escaped = String::with_capacity(quoted.len());
+    for c in quoted.chars() {
+        match c {
+            '\u{7f}'..='\u{9f}'
+            | '\u{2028}'
+            | '\u{2029}'
+            | '\u{feff}'
+            | '\u{fffe}'
+            | '\u{ffff}' => {
+                escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+            }
+            _ => escaped.push(c),
         }
-        c => c.to_string(),
-    };
-    quoted.chars().map(escape_char).collect()
+    }
+    escaped
 }
 
 /// Returns whether `text` round-trips as an unquoted scalar.

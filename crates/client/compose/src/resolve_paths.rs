@@ -24,6 +24,7 @@ fn visit_paths(root: &mut Node, mut visit: impl FnMut(&mut String)) {
             visit(&mut scalar.text);
         }
     };
+
     for section in ["secrets", "configs"] {
         for object in root.children_mut(section) {
             visit_node(object.node.get_mut("file"));
@@ -32,6 +33,7 @@ fn visit_paths(root: &mut Node, mut visit: impl FnMut(&mut String)) {
     for volume in root.children_mut("volumes") {
         visit_node(bind_device(&mut volume.node));
     }
+
     for Entry { node: service, .. } in root.children_mut("services") {
         visit_node(service.get_mut("build").and_then(|build| build.get_mut("context")));
         for item in list_items_mut(service, "env_file") {
@@ -56,7 +58,10 @@ fn bind_device(volume: &mut Node) -> Option<&mut Node> {
     let is_bind = volume.get("driver")?.scalar() == Some("local")
         && volume.get("driver_opts")?.get("o")?.scalar() == Some("bind");
     let device = volume.get_mut("driver_opts")?.get_mut("device")?;
-    (is_bind && !device.scalar()?.starts_with("{{")).then_some(device)
+    if !is_bind || device.scalar()?.starts_with("{{") {
+        return None;
+    }
+    Some(device)
 }
 
 /// Returns the number of paths in `root`.
@@ -72,23 +77,24 @@ pub fn rebase(root: &mut Node, dir: &Path, interpolated: bool) {
     if dir.as_os_str().is_empty() {
         return;
     }
-    visit_paths(root, |text| match interpolated {
-        true => *text = to_text(&path::join(dir, text)),
-        false => prepend_dir(text, dir),
+    visit_paths(root, |text| {
+        if interpolated {
+            *text = to_text(&path::join(dir, text));
+        } else {
+            prepend_dir(text, dir);
+        }
     });
 }
 
 /// Formats a clean path, in which the empty path is the current directory.
 fn to_text(path: &Path) -> String {
-    match path.as_os_str().is_empty() {
-        true => ".".to_owned(),
-        false => path.display().to_string(),
-    }
+    if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
 /// Prepends `dir` to a path with variables. A path that starts with `$` is left unchanged because its value is not known yet.
 fn prepend_dir(text: &mut String, dir: &Path) {
     if !text.starts_with(['/', '$', '~']) {
+        // The path is interpolated later, so a dollar sign in the directory must be escaped.
         let dir = Path::new(".").join(dir).display().to_string().replace('$', "$$");
         *text = format!("{dir}/{}", text.trim_start_matches("./"));
     }
@@ -96,7 +102,8 @@ fn prepend_dir(text: &mut String, dir: &Path) {
 
 /// Sets `dir` as the context of the builds that have none. Returns the number of bytes added.
 pub fn set_default_contexts(root: &mut Node, dir: &Path) -> usize {
-    let (context, mut added_bytes) = (to_text(dir), 0);
+    let context = to_text(dir);
+    let mut added_bytes = 0;
     for service in root.children_mut("services") {
         let Some(build) = service.node.get_mut("build") else { continue };
         if build.get("context").is_none_or(Node::is_null) {
@@ -115,7 +122,11 @@ pub fn resolve_bind_devices(
     interpolated: bool,
     report: &mut Report,
 ) {
-    for volume in root.children_mut("volumes").iter_mut().filter(|_| interpolated) {
+    if !interpolated {
+        return;
+    }
+
+    for volume in root.children_mut("volumes") {
         let Some(device) = bind_device(&mut volume.node) else { continue };
         let Some(source) = device.scalar().filter(|text| !text.starts_with('/')) else { continue };
         match context.resolve_bind_source(source) {
@@ -138,13 +149,20 @@ pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
             *text = to_text(Path::new(path));
         }
     };
+
     set_default_contexts(root, Path::new(""));
     visit_paths(root, make_absolute);
+
     for Entry { node: service, .. } in root.children_mut("services") {
         for option in list_items_mut(service, "security_opt") {
             resolve_seccomp_path(option, make_absolute);
         }
-        for entry in inherited_variables(service).filter(|_| interpolated) {
+        if !interpolated {
+            continue;
+        }
+
+        // The `.env` that defines a value may not exist where the output is deployed.
+        for entry in inherited_variables(service) {
             if let Some(value) = context.env.get(&entry.key) {
                 entry.node = Node::quoted(value, &entry.position);
             }

@@ -202,6 +202,7 @@ pub(crate) fn has_children(pattern: &str) -> bool {
     if pattern.is_empty() {
         return true;
     }
+    // The paths are sorted, so the first one at or after the prefix is a child if any is.
     let prefix = format!("{pattern}.");
     KEYS_BY_PATH.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
 }

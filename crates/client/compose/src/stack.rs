@@ -67,6 +67,7 @@ impl Stack {
                 })
             };
         }
+
         let services = self.services.iter().map(|service| ServiceDeclaration {
             spec: Some(service.spec.clone()),
             registry_auth: None,

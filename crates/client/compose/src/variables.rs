@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::diagnostic::{Position, Report};
-use crate::interpolate::{Interpolated, interpolate};
+use crate::interpolate::{InterpolateError, Interpolated, interpolate};
 use crate::node::{Node, Value};
 use crate::view::{error_at, join_path};
 
@@ -33,6 +33,7 @@ pub fn interpolate_references(
     let mut interpolator = TreeInterpolator { env, report, remaining_bytes: Some(MAX_TOTAL_SIZE) };
     let include = document.get_mut("include");
     let mut all_succeeded = include.is_none_or(|node| interpolator.visit(node, "include"));
+
     for service in document.children_mut("services") {
         let path = format!("services.{}.extends", service.key);
         let extends = service.node.get_mut("extends");
@@ -54,10 +55,10 @@ impl TreeInterpolator<'_> {
         match &mut node.value {
             Value::Null => {}
             Value::Map(entries) => {
-                for entry in
-                    entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
-                {
-                    all_succeeded &= self.visit(&mut entry.node, &join_path(path, &entry.key));
+                for entry in entries {
+                    if !is_top_level_extension(path, &entry.key) {
+                        all_succeeded &= self.visit(&mut entry.node, &join_path(path, &entry.key));
+                    }
                 }
             }
             Value::List(items) => {
@@ -66,15 +67,9 @@ impl TreeInterpolator<'_> {
                 }
             }
             Value::Scalar(scalar) if scalar.text.contains('$') => {
+                // The value that exceeded the limit has already been reported.
                 let Some(remaining) = self.remaining_bytes else { return false };
-                let result = interpolate(&scalar.text, self.env);
-                self.remaining_bytes = result
-                    .as_ref()
-                    .map_or(Some(remaining), |output| remaining.checked_sub(output.text.len()));
-                let result = result.map_err(|error| error.to_string());
-                match result.and_then(|result| {
-                    self.remaining_bytes.map(|_| result).ok_or_else(size_limit_message)
-                }) {
+                match self.interpolate_within(&scalar.text, remaining) {
                     Ok(result) => {
                         emit_warnings(&result, &node.position, path, self.report);
                         scalar.text = result.text;
@@ -90,10 +85,29 @@ impl TreeInterpolator<'_> {
         }
         all_succeeded
     }
+
+    /// Interpolates `text`, and subtracts the size of the result from the `remaining` budget.
+    fn interpolate_within(
+        &mut self,
+        text: &str,
+        remaining: usize,
+    ) -> Result<Interpolated, ValueError> {
+        let result = interpolate(text, self.env)?;
+        self.remaining_bytes = remaining.checked_sub(result.text.len());
+        if self.remaining_bytes.is_none() {
+            return Err(ValueError::TotalTooLong);
+        }
+        Ok(result)
+    }
 }
 
-fn size_limit_message() -> String {
-    format!("interpolated values are longer than {MAX_TOTAL_SIZE} bytes in total")
+/// The reason why a value was not interpolated.
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error(transparent)]
+    Interpolate(#[from] InterpolateError),
+    #[error("interpolated values are longer than {MAX_TOTAL_SIZE} bytes in total")]
+    TotalTooLong,
 }
 
 /// Warns about placeholders that are likely mistakes.
@@ -106,6 +120,7 @@ fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report:
         );
         report.unset_variables.entry(position.clone()).or_default().push(name.clone());
     }
+
     for placeholder in &result.unbraced_defaults {
         let braced = placeholder.trim_start_matches('$');
         report.warn(
@@ -114,6 +129,7 @@ fn emit_warnings(result: &Interpolated, position: &Position, path: &str, report:
             format!("\"{placeholder}\" is parsed as \"${{{braced}}}\": use braces"),
         );
     }
+
     for literal in &result.unexpanded {
         let hint = match literal.as_str() {
             "$$" => "use $ for a single dollar sign".to_owned(),
@@ -132,13 +148,17 @@ pub fn escape_dollar_signs(node: &mut Node, path: &str) {
     match &mut node.value {
         Value::Null => {}
         Value::Map(entries) => {
-            for entry in
-                entries.iter_mut().filter(|entry| !is_top_level_extension(path, &entry.key))
-            {
-                escape_dollar_signs(&mut entry.node, &join_path(path, &entry.key));
+            for entry in entries {
+                if !is_top_level_extension(path, &entry.key) {
+                    escape_dollar_signs(&mut entry.node, &join_path(path, &entry.key));
+                }
             }
         }
-        Value::List(items) => items.iter_mut().for_each(|item| escape_dollar_signs(item, path)),
+        Value::List(items) => {
+            for item in items {
+                escape_dollar_signs(item, path);
+            }
+        }
         Value::Scalar(scalar) => scalar.text = scalar.text.replace('$', "$$"),
     }
 }

@@ -28,6 +28,29 @@ impl<'a> View<'a> {
         self.node.get(key).filter(|node| !node.is_null()).map(|node| self.child(key, node))
     }
 
+    /// Like [`Self::get`], but fails if the value is absent.
+    pub fn required(&self, key: &str) -> Result<Self, Diagnostic> {
+        self.get(key).ok_or_else(|| self.error(format!("{key} is required")))
+    }
+
+    /// Parses the value for `key`, if present.
+    pub fn parse_optional<T>(
+        &self,
+        key: &str,
+        parse: impl FnOnce(&Self) -> Result<T, Diagnostic>,
+    ) -> Result<Option<T>, Diagnostic> {
+        self.get(key).map(|value| parse(&value)).transpose()
+    }
+
+    /// Parses the value for `key`, or returns the default if it is absent.
+    pub fn parse_or_default<T: Default>(
+        &self,
+        key: &str,
+        parse: impl FnOnce(&Self) -> Result<T, Diagnostic>,
+    ) -> Result<T, Diagnostic> {
+        self.parse_optional(key, parse).map(Option::unwrap_or_default)
+    }
+
     pub fn child(&self, key: &str, node: &'a Node) -> Self {
         Self { node, path: join_path(&self.path, key) }
     }
@@ -74,16 +97,12 @@ impl<'a> View<'a> {
 
     /// Parses a map of strings. Null values become empty strings.
     pub fn string_map(&self) -> Result<BTreeMap<String, String>, Diagnostic> {
-        self.entries()?
-            .into_iter()
-            .map(|(entry, view)| {
-                if entry.node.is_null() {
-                    Ok((entry.key.clone(), String::new()))
-                } else {
-                    Ok((entry.key.clone(), view.string()?))
-                }
-            })
-            .collect()
+        let mut map = BTreeMap::new();
+        for (entry, view) in self.entries()? {
+            let value = if entry.node.is_null() { String::new() } else { view.string()? };
+            map.insert(entry.key.clone(), value);
+        }
+        Ok(map)
     }
 
     /// Parses a YAML 1.1 boolean, such as `true`, `yes` or `off`, ignoring case.
@@ -116,7 +135,8 @@ impl<'a> View<'a> {
         let text = self.str()?;
         let number = text.parse::<T>().ok().filter(|number| allowed.contains(number));
         number.ok_or_else(|| {
-            let (min, max) = (allowed.start(), allowed.end());
+            let min = allowed.start();
+            let max = allowed.end();
             self.error(format!("must be an integer from {min} to {max}, not \"{text}\""))
         })
     }
@@ -141,9 +161,12 @@ impl<'a> View<'a> {
     /// Returns the value in `choices` that matches the string.
     pub fn choice<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, Diagnostic> {
         let text = self.str()?;
-        let names = || choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-        let selected = choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value);
-        selected.ok_or_else(|| self.error(format!("must be one of {}, not \"{text}\"", names())))
+        if let Some((_, value)) = choices.iter().find(|(name, _)| *name == text) {
+            return Ok(*value);
+        }
+
+        let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+        Err(self.error(format!("must be one of {}, not \"{text}\"", names.join(", "))))
     }
 
     /// Creates an error stating that the value must be `kind`, such as `a list`.
@@ -161,6 +184,17 @@ impl Report {
         parse: impl FnOnce(&View<'a>) -> Result<T, Diagnostic>,
     ) -> Option<T> {
         view.get(key).and_then(|view| self.ok_or_record(parse(&view)))
+    }
+
+    /// Like [`Self::parse_field`], but returns the default if the value is absent or invalid.
+    pub fn field_or_default<'a, T: Default>(
+        &mut self,
+        view: &View<'a>,
+        key: &str,
+        parse: impl FnOnce(&View<'a>) -> Result<T, Diagnostic>,
+    ) -> T {
+        let value = self.parse_field(view, key, parse);
+        value.unwrap_or_default()
     }
 
     /// Returns the list items for `key`. Records an error if the value is not a list.

@@ -40,18 +40,20 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
     if text.is_empty() {
         return Err(VolumeError::Empty);
     }
-    let parts = split_sections(text);
+
     // Docker treats input of at most two characters as a path, even if it contains a colon.
-    let parts = if text.len() <= 2 { vec![text] } else { parts };
+    let parts = if text.len() <= 2 { vec![text] } else { split_sections(text) };
     if parts.iter().any(|part| part.is_empty()) {
         return Err(VolumeError::EmptySection(text.to_owned()));
     }
+
     let (source, target, options) = match parts.as_slice() {
         [target] => ("", *target, ""),
         [source, target] => (*source, *target, ""),
         [source, target, options] => (*source, *target, *options),
         _ => return Err(VolumeError::TooManyColons(text.to_owned())),
     };
+
     let mut volume = ShortVolume {
         kind: if is_path(source) { Type::Bind } else { Type::Volume },
         source: source.to_owned(),
@@ -61,7 +63,9 @@ pub fn parse_short(text: &str) -> Result<ShortVolume, VolumeError> {
         propagation: None,
         unknown_options: Vec::new(),
     };
-    options.split(',').filter(|option| !option.is_empty()).for_each(|o| volume.apply_option(o));
+    for option in options.split(',').filter(|option| !option.is_empty()) {
+        volume.apply_option(option);
+    }
     Ok(volume)
 }
 
@@ -100,9 +104,8 @@ fn is_drive_letter(text: &str) -> bool {
 
 /// Returns whether `source` is a host path. Windows paths are recognized here and rejected during conversion.
 fn is_path(source: &str) -> bool {
-    let has_drive_letter = source
-        .split_once(':')
-        .is_some_and(|(has_drive_letter, _)| is_drive_letter(has_drive_letter));
+    let has_drive_letter =
+        source.split_once(':').is_some_and(|(prefix, _)| is_drive_letter(prefix));
     source.starts_with(['.', '/', '~']) || has_drive_letter
 }
 

@@ -23,6 +23,7 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
     // Strip the byte order mark.
     let text = text.trim_start_matches('\u{feff}');
+
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
             let mark = error.marker();
@@ -37,6 +38,7 @@ pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnos
         })?;
         builder.handle_event(event, &span)?;
     }
+
     if builder.documents.is_empty() {
         return Ok(vec![Node::new(Value::Map(Vec::new()), &builder.position_at(1, 0))]);
     }
@@ -55,7 +57,7 @@ struct ParsedNode {
     node: Node,
     memory_bytes: usize,
     depth: usize,
-    // Whether the node is an unquoted `<<` merge key.
+    /// Whether the node is an unquoted `<<` merge key.
     is_merge_key: bool,
 }
 
@@ -86,12 +88,14 @@ struct Builder {
 }
 
 impl Builder {
+    /// Converts a position of the parser, whose columns start at 0.
     fn position_at(&self, line: usize, column: usize) -> Position {
         Position { file: self.file.clone(), line, column: column + 1 }
     }
 
     fn handle_event(&mut self, event: Event<'_>, span: &Span) -> Result<(), Diagnostic> {
         let position = self.position_at(span.start.line(), span.start.col());
+
         let is_start = matches!(event, Event::SequenceStart { .. } | Event::MappingStart { .. });
         self.value_count += usize::from(is_start || matches!(event, Event::Scalar { .. }));
         if self.value_count > MAX_VALUES {
@@ -100,6 +104,7 @@ impl Builder {
                 format!("too many values: more than {MAX_VALUES} values in one file"),
             ));
         }
+
         match event {
             Event::Scalar { value, style, anchor_id, tag, .. } => {
                 let parsed = parse_scalar(&value, style, tag.as_deref(), &position)?;
@@ -113,6 +118,7 @@ impl Builder {
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end_collection(),
             Event::Alias { anchor_id: anchor, .. } => {
+                // An anchor is registered when its node ends, so it is missing inside that node.
                 let message = "recursive alias: an alias cannot appear inside its own anchor";
                 let parsed = self
                     .anchors
@@ -144,6 +150,7 @@ impl Builder {
             seen_keys: HashSet::new(),
             merged_maps: Vec::new(),
         });
+
         if self.open_collections.len() > MAX_DEPTH {
             Err(syntax_error(position, format!("nested deeper than {MAX_DEPTH} levels")))
         } else {
@@ -154,11 +161,14 @@ impl Builder {
     fn end_collection(&mut self) -> Result<(), Diagnostic> {
         // The parser emits balanced start and end events.
         let Some(mut open) = self.open_collections.pop() else { return Ok(()) };
+
+        // Merge keys apply last, because a map's own keys take precedence wherever `<<` appears.
         if let Value::Map(entries) = &mut open.node.value {
             for merged in open.merged_maps {
                 inherit_missing_entries(entries, &mut open.seen_keys, merged);
             }
         }
+
         let OpenCollection { node, memory_bytes, depth, anchor_id, .. } = open;
         // Subtract the size of the children: they were counted when they were parsed, and `finish_node` counts the whole
         // collection again.
@@ -169,27 +179,36 @@ impl Builder {
     /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or to the documents.
     fn finish_node(&mut self, parsed: ParsedNode, anchor_id: usize) -> Result<(), Diagnostic> {
         let position = parsed.node.position.clone();
+
         // An anchor stores a second copy of the value.
         self.memory_bytes +=
             if anchor_id > 0 { 2 * parsed.memory_bytes } else { parsed.memory_bytes };
+        // Aliases are copies, so a few nested ones can expand exponentially ("billion laughs").
         if self.memory_bytes > MAX_MEMORY_BYTES
             || self.open_collections.len() + parsed.depth > MAX_DEPTH
         {
             return Err(syntax_error(&position, "document is too large after expanding aliases"));
         }
+
         if anchor_id > 0 {
             self.anchors.insert(anchor_id, parsed.clone());
         }
+
         let Some(open) = self.open_collections.last_mut() else {
-            self.documents.extend(Some(parsed.node).filter(|root| !root.is_null()));
+            if !parsed.node.is_null() {
+                self.documents.push(parsed.node);
+            }
             return Ok(());
         };
+
         open.memory_bytes += parsed.memory_bytes;
         open.depth = open.depth.max(parsed.depth + 1);
         if let Value::List(items) = &mut open.node.value {
             items.push(parsed.node);
             return Ok(());
         }
+
+        // The children of a map alternate between keys and values.
         match open.pending_key.take() {
             None => open.pending_key = Some(parsed),
             Some(key) if key.is_merge_key => open.merged_maps.extend(merge_sources(parsed.node)?),
@@ -207,6 +226,7 @@ impl OpenCollection {
                 format!("map key must be a string, not {}", key.type_description()),
             ));
         };
+
         if !self.seen_keys.insert(name.to_owned()) {
             return Err(syntax_error(&key.position, format!("duplicate key \"{name}\"")));
         }

@@ -45,8 +45,10 @@ impl ConfinedDirectory {
         if path.starts_with("~") {
             return Err(outside_error());
         }
-        let (mut resolved, mut pending) = (Resolved::default(), Vec::new());
+        let mut resolved = Resolved::default();
+        let mut pending = Vec::new();
         push_components(&mut pending, path)?;
+
         for _ in 0..MAX_COMPONENTS {
             let Some(name) = pending.pop() else { return Ok(resolved) };
             if resolved.file.is_some() {
@@ -56,6 +58,7 @@ impl ConfinedDirectory {
                 push_components(&mut pending, &target)?;
             }
         }
+
         Err(too_deep_error())
     }
 
@@ -65,11 +68,15 @@ impl ConfinedDirectory {
             return Ok(None);
         }
         if name == ".." {
-            return resolved.directories.pop().map(|_| None).ok_or_else(outside_error);
+            return match resolved.directories.pop() {
+                Some(_) => Ok(None),
+                None => Err(outside_error()),
+            };
         }
         if name.eq_ignore_ascii_case(".git") {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, ".git cannot be read"));
         }
+
         let parent = self.innermost(resolved);
         let status = rustix::fs::statat(parent, name.as_os_str(), AtFlags::SYMLINK_NOFOLLOW)?;
         match FileType::from_raw_mode(status.st_mode) {
@@ -84,6 +91,7 @@ impl ConfinedDirectory {
             FileType::RegularFile => resolved.file = Some(name),
             _ => return Err(not_regular_error("a special file")),
         }
+
         Ok(None)
     }
 
@@ -95,12 +103,16 @@ impl ConfinedDirectory {
 impl FileAccess for ConfinedDirectory {
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
         let resolved = self.resolve(path)?;
+
         let name = resolved.file.as_ref().ok_or_else(directory_error)?;
+
         // The file may have been replaced since it was resolved.
+        // Without `O_NONBLOCK`, opening a FIFO would block until it has a writer.
         let file = File::from(open_at(self.innermost(&resolved), name, OFlags::NONBLOCK)?);
         if !file.metadata()?.is_file() {
             return Err(not_regular_error("a special file"));
         }
+
         read_limited(file, max_bytes)
     }
 

@@ -22,19 +22,29 @@ impl FileAccess for HostFiles {
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {
         let metadata = std::fs::metadata(path)?;
         let kind = metadata.file_type();
+
         if kind.is_char_device() && metadata.rdev() == NULL_DEVICE {
             return Ok(Vec::new());
         }
+
         // Some kernel pseudo-files appear to be regular files but never reach EOF.
         let is_pseudo_file = std::fs::canonicalize(path)
             .is_ok_and(|real| PSEUDO_FS_ROOTS.iter().any(|root| real.starts_with(root)));
-        match kind {
-            _ if is_pseudo_file => Err(not_regular_error("a kernel pseudo-file")),
-            _ if kind.is_file() => read_limited(File::open(path)?, max_bytes),
-            _ if kind.is_dir() => Err(directory_error()),
-            _ if kind.is_fifo() => Err(not_regular_error("a pipe")),
-            _ if kind.is_socket() => Err(not_regular_error("a socket")),
-            _ => Err(not_regular_error("a device")),
+
+        if is_pseudo_file {
+            return Err(not_regular_error("a kernel pseudo-file"));
+        }
+
+        if kind.is_file() {
+            read_limited(File::open(path)?, max_bytes)
+        } else if kind.is_dir() {
+            Err(directory_error())
+        } else if kind.is_fifo() {
+            Err(not_regular_error("a pipe"))
+        } else if kind.is_socket() {
+            Err(not_regular_error("a socket"))
+        } else {
+            Err(not_regular_error("a device"))
         }
     }
 

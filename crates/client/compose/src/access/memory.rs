@@ -24,7 +24,9 @@ impl MemoryFiles {
 impl<N: AsRef<Path>, C: Into<Vec<u8>>> FromIterator<(N, C)> for MemoryFiles {
     fn from_iter<I: IntoIterator<Item = (N, C)>>(iter: I) -> Self {
         let mut files = Self::default();
-        iter.into_iter().for_each(|(name, contents)| files.insert(name, contents));
+        for (name, contents) in iter {
+            files.insert(name, contents);
+        }
         files
     }
 }

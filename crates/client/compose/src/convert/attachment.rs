@@ -25,14 +25,17 @@ impl<'a> Converter<'a> {
         let mut networks = self.report.map_entries(service, "networks");
         let container_name = self.report.parse_field(service, "container_name", View::string);
         let mut attachments = Vec::new();
+
         if joins_network(service) {
             return attachments;
         }
+
         if let Some(predefined) = self.predefined_network(service, networks.is_empty()) {
             attachments.push(NetworkAttachmentConfig { target: predefined, ..Default::default() });
         } else if networks.is_empty() {
             attachments.extend(self.attachment(entry, DEFAULT_NETWORK, service, None));
         }
+
         networks.sort_by_cached_key(|(network, view)| {
             // An invalid value is reported by `attachment`.
             let priority = view.get("priority").and_then(|view| view.integer::<i32>().ok());
@@ -41,14 +44,17 @@ impl<'a> Converter<'a> {
         for (network, view) in networks {
             attachments.extend(self.attachment(entry, &network.key, &view, Some(&view)));
         }
+
         // In Compose, the container name resolves like an alias.
         if let Some(name) = container_name.filter(|name| !name.is_empty()) {
-            for network in
-                attachments.iter_mut().filter(|n| !name::is_predefined_network(&n.target))
-            {
-                network.aliases.extend((!network.aliases.contains(&name)).then(|| name.clone()));
+            for attachment in &mut attachments {
+                let has_aliases = !name::is_predefined_network(&attachment.target);
+                if has_aliases && !attachment.aliases.contains(&name) {
+                    attachment.aliases.push(name.clone());
+                }
             }
         }
+
         self.apply_mac_address(service, attachments.first_mut());
         attachments
     }
@@ -59,14 +65,18 @@ impl<'a> Converter<'a> {
         service: &View<'a>,
         first: Option<&mut NetworkAttachmentConfig>,
     ) {
-        let (Some(view), Some(first)) = (service.get("mac_address"), first) else { return };
+        let Some(view) = service.get("mac_address") else { return };
+        let Some(first) = first else { return };
         let mac = self.report.ok_or_record(parse_mac(&view)).unwrap_or_default();
+
         if name::is_predefined_network(&first.target) {
             let message = format!("ignored: network {} has no interface settings", first.target);
             self.report.warn(&view.node.position, &view.path, message);
-        } else if !mac.is_empty()
-            && first.interface.as_ref().is_none_or(|i| i.mac_address.is_empty())
-        {
+            return;
+        }
+
+        let has_mac = first.interface.as_ref().is_some_and(|config| !config.mac_address.is_empty());
+        if !mac.is_empty() && !has_mac {
             first.interface.get_or_insert_default().mac_address = mac;
         }
     }
@@ -82,12 +92,14 @@ impl<'a> Converter<'a> {
             }
             _ => "declare the network as external and list it in networks",
         };
-        let (path, message) =
-            (format!("{}.network_mode", service.path), format!("{mode} is ignored: {reason}"));
+
+        let path = format!("{}.network_mode", service.path);
+        let message = format!("{mode} is ignored: {reason}");
         self.report.warn(&service.node.position, &path, message);
         None
     }
 
+    /// Attaches `service` to the network `key`. An undefined network is reported at `origin`.
     fn attachment(
         &mut self,
         service: &Entry,
@@ -102,31 +114,38 @@ impl<'a> Converter<'a> {
             self.report.errors.push(origin.error(message));
             return None;
         };
+
         self.used_networks.insert(key.to_owned());
         let mut attachment = NetworkAttachmentConfig { target, ..Default::default() };
+        // As in Docker, other services reach this one by its key, without the stack prefix.
         if !name::is_predefined_network(&attachment.target) {
             attachment.aliases.push(service.key.clone());
         }
+
         if let Some(view) = options {
             self.report.ok_or_record(view.entries());
             let report = &mut *self.report;
-            let aliases = report.parse_field(view, "aliases", View::strings).unwrap_or_default();
+            let aliases = report.field_or_default(view, "aliases", View::strings);
             attachment.aliases.extend(aliases.into_iter().filter(|alias| *alias != service.key));
+
             let ipv4 = report.parse_field(view, "ipv4_address", parse_address::<Ipv4Addr>);
             attachment.ipv4_address = ipv4.unwrap_or_default();
             let ipv6 = report.parse_field(view, "ipv6_address", parse_address::<Ipv6Addr>);
             attachment.ipv6_address = ipv6.unwrap_or_default();
+
+            // Only validated here: `attachments` has already sorted by it.
             report.parse_field(view, "priority", View::integer::<i32>);
             let interface = InterfaceConfig {
-                name: report.parse_field(view, "interface_name", View::string).unwrap_or_default(),
-                mac_address: report.parse_field(view, "mac_address", parse_mac).unwrap_or_default(),
-                gateway_priority: report
-                    .parse_field(view, "gw_priority", View::integer)
-                    .unwrap_or(0),
+                name: report.field_or_default(view, "interface_name", View::string),
+                mac_address: report.field_or_default(view, "mac_address", parse_mac),
+                gateway_priority: report.field_or_default(view, "gw_priority", View::integer),
             };
             report.ok_or_record(interface.check().map_err(|error| view.error(error)));
-            attachment.interface = Some(interface).filter(|i| *i != InterfaceConfig::default());
+            if interface != InterfaceConfig::default() {
+                attachment.interface = Some(interface);
+            }
         }
+
         Some(attachment)
     }
 }
@@ -140,6 +159,7 @@ where
     if text.is_empty() {
         return Ok(String::new());
     }
+
     let address = text.parse::<A>().map_err(|error| view.error(format!("\"{text}\": {error}")))?;
     Ok(address.to_string())
 }

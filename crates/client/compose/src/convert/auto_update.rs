@@ -32,18 +32,25 @@ fn apply(view: &View<'_>, service: &View<'_>, spec: &mut ServiceSpec) -> Result<
 
 /// Parses a boolean, `digest`, a version range, or a map with `semver` and `interval`.
 fn parse(view: &View<'_>) -> Result<Option<AutoUpdate>, Diagnostic> {
-    let policy =
-        |text: &str| AutoUpdate::parse(text).map_err(|error| view.error(error.to_string()));
     if matches!(view.node.value, Value::Scalar(_)) {
         return match view.str()? {
             "false" | "off" => Ok(None),
-            "true" => policy(auto_update::DIGEST).map(Some),
-            text => policy(text).map(Some),
+            "true" => parse_policy(view, auto_update::DIGEST).map(Some),
+            text => parse_policy(view, text).map(Some),
         };
     }
+
     view.entries()?;
-    let range = view.get("semver").map(|range| range.string()).transpose()?;
-    let policy = policy(range.as_deref().unwrap_or(auto_update::DIGEST))?;
-    let interval = view.get("interval").map(|interval| interval.duration()).transpose()?;
-    Ok(Some(AutoUpdate { interval: interval.or(policy.interval), ..policy }))
+    let mut policy = match view.get("semver") {
+        Some(range) => parse_policy(view, range.str()?)?,
+        None => parse_policy(view, auto_update::DIGEST)?,
+    };
+    if let Some(interval) = view.get("interval") {
+        policy.interval = Some(interval.duration()?);
+    }
+    Ok(Some(policy))
+}
+
+fn parse_policy(view: &View<'_>, text: &str) -> Result<AutoUpdate, Diagnostic> {
+    AutoUpdate::parse(text).map_err(|error| view.error(error))
 }

@@ -20,16 +20,20 @@ impl<'a> Converter<'a> {
     pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.ok_or_record(build.entries())?;
-        let report = &mut *self.report;
-        let mut text = |key| report.parse_field(&build, key, View::string);
-        let context = text("context").unwrap_or_else(|| ".".to_owned());
-        let dockerfile = text("dockerfile").unwrap_or_else(|| DEFAULT_DOCKERFILE.to_owned());
+
+        let context = self.report.parse_field(&build, "context", View::string);
+        let context = context.unwrap_or_else(|| ".".to_owned());
+        let dockerfile = self.report.parse_field(&build, "dockerfile", View::string);
+        let dockerfile = dockerfile.unwrap_or_else(|| DEFAULT_DOCKERFILE.to_owned());
+
         let mut options = self.build_options(&build);
         if options.platforms.is_empty() {
             // An invalid value is reported with the placement.
             options.platforms.extend(service.get("platform").and_then(|view| view.string().ok()));
         }
-        // The node fetches a remote context, which files with confined access must not make it do.
+
+        // The node fetches a remote context. Only the user's own files may request that: otherwise
+        // an untrusted repository could make the node contact any URL.
         let (context, dockerfile) = if is_remote(&context) && self.context.access.is_host() {
             (context.into(), dockerfile.into())
         } else {
@@ -37,39 +41,37 @@ impl<'a> Converter<'a> {
             let is_inline = options.dockerfile_inline.is_some();
             self.locate_build(&build, &context, &context.join(dockerfile), is_inline)?
         };
+
         Some(StackBuild { context, dockerfile, secrets: self.build_secrets(&build), ..options })
     }
 
     /// Parses the keys other than the paths and secrets.
     fn build_options(&mut self, build: &View<'a>) -> StackBuild {
-        let (args, ulimits) = (self.build_args(build), self.ulimits(build));
+        let args = self.build_args(build);
+        let ulimits = self.ulimits(build);
+
         let report = &mut *self.report;
-        let mut text = |key| report.parse_field(build, key, View::string);
-        let (dockerfile_inline, target, network) =
-            (text("dockerfile_inline"), text("target"), text("network"));
-        let mut flag = |key| report.parse_field(build, key, View::boolean).unwrap_or(false);
-        let (no_cache, pull) = (flag("no_cache"), flag("pull"));
-        let mut map = |key| report.parse_field(build, key, View::string_map).unwrap_or_default();
-        let (labels, additional_contexts) = (map("labels"), map("additional_contexts"));
-        let shm_size = report.parse_field(build, "shm_size", View::size).unwrap_or(0);
-        let mut strings = |key| report.parse_field(build, key, View::strings).unwrap_or_default();
         StackBuild {
-            dockerfile_inline,
-            target: target.unwrap_or_default(),
             args,
-            labels,
-            platforms: strings("platforms"),
-            network: network.unwrap_or_default(),
-            entitlements: strings("entitlements"),
-            extra_hosts: strings("extra_hosts"),
-            cache_from: strings("cache_from"),
-            tags: strings("tags"),
-            no_cache,
-            pull,
-            no_cache_filter: strings("no_cache_filter"),
-            additional_contexts,
-            shm_size,
             ulimits,
+            dockerfile_inline: report.parse_field(build, "dockerfile_inline", View::string),
+            target: report.field_or_default(build, "target", View::string),
+            network: report.field_or_default(build, "network", View::string),
+            no_cache: report.field_or_default(build, "no_cache", View::boolean),
+            pull: report.field_or_default(build, "pull", View::boolean),
+            labels: report.field_or_default(build, "labels", View::string_map),
+            additional_contexts: report.field_or_default(
+                build,
+                "additional_contexts",
+                View::string_map,
+            ),
+            shm_size: report.field_or_default(build, "shm_size", View::size),
+            platforms: report.field_or_default(build, "platforms", View::strings),
+            entitlements: report.field_or_default(build, "entitlements", View::strings),
+            extra_hosts: report.field_or_default(build, "extra_hosts", View::strings),
+            cache_from: report.field_or_default(build, "cache_from", View::strings),
+            tags: report.field_or_default(build, "tags", View::strings),
+            no_cache_filter: report.field_or_default(build, "no_cache_filter", View::strings),
             ..StackBuild::default()
         }
     }
@@ -78,26 +80,39 @@ impl<'a> Converter<'a> {
         let mut args = BTreeMap::new();
         for (entry, view) in self.report.map_entries(build, "args") {
             // An argument without a value is read from the environment.
-            let value = match entry.node.is_null() {
-                true => self.context.env.get(&entry.key).cloned(),
-                false => self.report.ok_or_record(view.string()),
+            let value = if entry.node.is_null() {
+                self.context.env.get(&entry.key).cloned()
+            } else {
+                self.report.ok_or_record(view.string())
             };
-            args.extend(value.map(|value| (entry.key.clone(), value)));
+            if let Some(value) = value {
+                args.insert(entry.key.clone(), value);
+            }
         }
+
         args
     }
 
     fn build_secrets(&mut self, build: &View<'a>) -> BTreeMap<String, SecretSpec> {
-        let items = self.report.list_items(build, "secrets");
-        let secrets: Vec<_> = items.iter().map(|item| self.build_secret(item)).collect();
-        secrets.into_iter().filter_map(|secret| self.report.ok_or_record(secret)).collect()
+        let mut secrets = BTreeMap::new();
+        for item in self.report.list_items(build, "secrets") {
+            let result = self.build_secret(&item);
+            if let Some((id, spec)) = self.report.ok_or_record(result) {
+                secrets.insert(id, spec);
+            }
+        }
+        secrets
     }
 
     /// Returns the ID and the data of a build secret.
     fn build_secret(&self, item: &View<'a>) -> Result<(String, SecretSpec), Diagnostic> {
         item.entries()?;
         let source = item.get("source").ok_or_else(|| item.error("source is required"))?.str()?;
-        let id = item.get("target").map_or(Ok(source), |view| view.str())?;
+        let id = match item.get("target") {
+            Some(target) => target.str()?,
+            None => source,
+        };
+
         match self.loaded_secrets.iter().find(|secret| secret.key == source) {
             Some(secret) if secret.external || secret.spec.sops.is_some() => {
                 Err(item.error(format!(
@@ -124,11 +139,17 @@ impl<'a> Converter<'a> {
         if access.is_partial() {
             return Some((context.to_owned(), dockerfile.to_owned()));
         }
+
         let required_path = if is_inline { context } else { dockerfile };
-        let located = access.host_path(context).and_then(|context| match is_inline {
-            true => Ok((context.join(DEFAULT_DOCKERFILE), context)),
-            false => Ok((access.host_path(dockerfile)?, context)),
+        let located = access.host_path(context).and_then(|context| {
+            let dockerfile = if is_inline {
+                context.join(DEFAULT_DOCKERFILE)
+            } else {
+                access.host_path(dockerfile)?
+            };
+            Ok((dockerfile, context))
         });
+
         match located {
             Ok((dockerfile, context))
                 if context.is_dir() && (is_inline || dockerfile.is_file()) =>
@@ -145,6 +166,7 @@ impl<'a> Converter<'a> {
                 self.report.warn(&build.node.position, &build.path, message);
             }
         }
+
         None
     }
 }

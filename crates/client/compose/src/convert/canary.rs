@@ -13,19 +13,24 @@ const KEY: &str = "x-canary";
 impl<'a> Converter<'a> {
     /// Sets the canary configuration of `spec`, which must already have its mode, autoscaling rule and task template.
     pub fn apply_canary(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
-        // A key without a value is not treated as absent, for the same reason as a misplaced one.
-        let in_section = |section: &str| {
-            let section = deploy.get(section)?;
-            Some(section.child(KEY, section.node.get(KEY)?))
-        };
-        // Unknown extension keys are ignored, which would deploy without the safeguard that the author expects.
-        for misplaced in deploy.get(KEY).into_iter().chain(in_section("rollback_config")) {
-            self.report.errors.push(misplaced.error("must be a key of deploy.update_config"));
+        // Unknown extension keys are ignored, so a misplaced key would deploy without the
+        // safeguard that the author expects.
+        let misplaced = [deploy.get(KEY), key_in_section(deploy, "rollback_config")];
+        for view in misplaced.into_iter().flatten() {
+            self.report.errors.push(view.error("must be a key of deploy.update_config"));
         }
-        if let Some(view) = in_section("update_config") {
+
+        if let Some(view) = key_in_section(deploy, "update_config") {
             self.report.ok_or_record(apply(&view, spec));
         }
     }
+}
+
+/// Returns `x-canary` in a section of `deploy`. Unlike [`View::get`], this also returns a key
+/// without a value, so that it is rejected instead of silently disabling the canary.
+fn key_in_section<'a>(deploy: &View<'a>, section: &str) -> Option<View<'a>> {
+    let section = deploy.get(section)?;
+    Some(section.child(KEY, section.node.get(KEY)?))
 }
 
 fn apply(view: &View<'_>, spec: &mut ServiceSpec) -> Result<(), Diagnostic> {
@@ -34,24 +39,31 @@ fn apply(view: &View<'_>, spec: &mut ServiceSpec) -> Result<(), Diagnostic> {
         Value::Map(_) => Some(parse_map(view)?),
         _ => return Err(view.error("must be true, false or a map")),
     };
-    spec.canary.iter_mut().for_each(CanaryConfig::fill_defaults);
+
+    if let Some(config) = &mut spec.canary {
+        config.fill_defaults();
+    }
     canary::validate(spec).map_err(|error| view.error(error))
 }
 
 fn parse_map(view: &View<'_>) -> Result<CanaryConfig, Diagnostic> {
-    let duration = |key: &str| view.get(key).map(|value| value.duration()).transpose();
-    let percent =
-        |key: &str| view.get(key).map(|value| value.parse_with(canary::parse_percent)).transpose();
-    let action = view.get("on_timeout").map(|value| value.parse_with(CanaryTimeoutAction::parse));
+    let steps = view.parse_optional("steps", parse_steps)?;
     Ok(CanaryConfig {
-        steps: view.get("steps").map(|steps| parse_steps(&steps)).transpose()?.unwrap_or_default(),
-        interval: duration("interval")?,
-        min_requests: view.get("min_requests").map(|value| value.integer()).transpose()?,
-        max_error_increase: percent("max_error_increase")?,
-        max_latency_increase: percent("max_latency_increase")?,
-        latency_floor: duration("latency_floor")?,
-        timeout: duration("timeout")?,
-        timeout_action: action.transpose()?.unwrap_or_default().into(),
+        steps: steps.unwrap_or_default(),
+        interval: view.parse_optional("interval", View::duration)?,
+        min_requests: view.parse_optional("min_requests", View::integer)?,
+        max_error_increase: view.parse_optional("max_error_increase", |value| {
+            value.parse_with(canary::parse_percent)
+        })?,
+        max_latency_increase: view.parse_optional("max_latency_increase", |value| {
+            value.parse_with(canary::parse_percent)
+        })?,
+        latency_floor: view.parse_optional("latency_floor", View::duration)?,
+        timeout: view.parse_optional("timeout", View::duration)?,
+        timeout_action: view
+            .parse_optional("on_timeout", |value| value.parse_with(CanaryTimeoutAction::parse))?
+            .unwrap_or_default()
+            .into(),
     })
 }
 

@@ -21,28 +21,22 @@ impl<'a> Converter<'a> {
     /// Sets the cgroup options of `task`, whose resource limits are already set.
     pub fn apply_cgroup_options(&mut self, service: &View<'a>, task: &mut TaskSpec) {
         let limits = task.resources.as_ref().and_then(|r| r.limits.clone()).unwrap_or_default();
+
         let report = &mut *self.report;
-        let mut micros = |key| report.parse_field(service, key, parse_micros).unwrap_or_default();
-        let (cpu_period, cpu_rt_period) = (micros("cpu_period"), micros("cpu_rt_period"));
-        let cpu_rt_runtime = micros("cpu_rt_runtime");
-        let swap = |view: &View<'_>| parse_swap(view, &limits);
-        let swappiness = |view: &View<'_>| view.integer_in(-1..=100_i32);
         let mut options = CgroupOptions {
-            cpu_period,
-            cpu_rt_period,
-            cpu_rt_runtime,
-            cpu_shares: report.parse_field(service, "cpu_shares", View::integer).unwrap_or(0),
-            cpuset_cpus: report.parse_field(service, "cpuset", View::string).unwrap_or_default(),
-            swap_bytes: report.parse_field(service, "memswap_limit", swap).flatten(),
-            memory_swappiness: report
-                .parse_field(service, "mem_swappiness", swappiness)
-                .and_then(|value| u32::try_from(value).ok()),
-            oom_kill_disable: report
-                .parse_field(service, "oom_kill_disable", View::boolean)
-                .unwrap_or(false),
+            cpu_period: report.field_or_default(service, "cpu_period", parse_micros),
+            cpu_rt_period: report.field_or_default(service, "cpu_rt_period", parse_micros),
+            cpu_rt_runtime: report.field_or_default(service, "cpu_rt_runtime", parse_micros),
+            cpu_shares: report.field_or_default(service, "cpu_shares", View::integer),
+            cpuset_cpus: report.field_or_default(service, "cpuset", View::string),
+            swap_bytes: report
+                .field_or_default(service, "memswap_limit", |view| parse_swap(view, &limits)),
+            memory_swappiness: report.field_or_default(service, "mem_swappiness", parse_swappiness),
+            oom_kill_disable: report.field_or_default(service, "oom_kill_disable", View::boolean),
             ..CgroupOptions::default()
         };
         report.parse_field(service, "blkio_config", |view| apply_block_io(view, &mut options));
+
         report.ok_or_record(options.check(&limits).map_err(|error| service.error(error)));
         task.container.get_or_insert_default().edit_cgroup(|stored| *stored = options);
     }
@@ -51,11 +45,24 @@ impl<'a> Converter<'a> {
 /// Parses a number of microseconds or a duration such as `400ms`. Returns 0 for -1, which means unlimited.
 pub(super) fn parse_micros(view: &View<'_>) -> Result<u64, Diagnostic> {
     let text = view.str()?;
-    let from_duration = || u64::try_from(duration::parse(text).ok()?.as_micros()).ok();
-    let micros = if text == "-1" { Some(0) } else { text.parse().ok().or_else(from_duration) };
+    if text == "-1" {
+        return Ok(0);
+    }
+    if let Ok(micros) = text.parse() {
+        return Ok(micros);
+    }
+
+    let duration = duration::parse(text).ok();
+    let micros = duration.and_then(|duration| u64::try_from(duration.as_micros()).ok());
     micros.ok_or_else(|| {
         view.error(format!("must be microseconds or a duration such as 50ms, not \"{text}\""))
     })
+}
+
+/// Parses a percentage. As in Docker, -1 leaves the swappiness unset.
+fn parse_swappiness(view: &View<'_>) -> Result<Option<u32>, Diagnostic> {
+    let value = view.integer_in(-1..=100_i32)?;
+    Ok(u32::try_from(value).ok())
 }
 
 /// Converts `memswap_limit`, which includes the memory, to an amount of swap.
@@ -63,6 +70,7 @@ fn parse_swap(view: &View<'_>, limits: &Resources) -> Result<Option<i64>, Diagno
     if view.str()? == "-1" {
         return Ok(Some(-1));
     }
+
     match view.size()? {
         0 => Ok(None),
         _ if limits.memory_bytes == 0 => Err(view.error("requires mem_limit to be set")),
@@ -75,15 +83,18 @@ fn parse_swap(view: &View<'_>, limits: &Resources) -> Result<Option<i64>, Diagno
 
 fn apply_block_io(view: &View<'_>, options: &mut CgroupOptions) -> Result<(), Diagnostic> {
     view.entries()?;
-    options.blkio_weight = view.get("weight").map_or(Ok(0), |weight| weight.integer())?;
+    options.blkio_weight = view.parse_optional("weight", View::integer)?.unwrap_or(0);
+
     for (path, weight) in device_values(view, "weight_device", "weight")? {
         options.blkio_device(path).weight = weight.integer()?;
     }
+
     for (key, field) in RATES {
         for (path, rate) in device_values(view, key, "rate")? {
             *field(options.blkio_device(path)) = rate.size()?.unsigned_abs();
         }
     }
+
     Ok(())
 }
 
@@ -94,9 +105,13 @@ fn device_values<'a>(
     field: &str,
 ) -> Result<Vec<(&'a str, View<'a>)>, Diagnostic> {
     let Some(list) = view.get(key) else { return Ok(Vec::new()) };
-    let parse = |item: View<'a>| match (item.get("path"), item.get(field)) {
-        (Some(path), Some(value)) => Ok((path.str()?, value)),
-        _ => Err(item.error(format!("path and {field} are required"))),
-    };
-    list.items()?.into_iter().map(parse).collect()
+
+    let mut values = Vec::new();
+    for item in list.items()? {
+        let (Some(path), Some(value)) = (item.get("path"), item.get(field)) else {
+            return Err(item.error(format!("path and {field} are required")));
+        };
+        values.push((path.str()?, value));
+    }
+    Ok(values)
 }

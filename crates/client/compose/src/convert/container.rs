@@ -25,6 +25,8 @@ impl<'a> Converter<'a> {
         let mut labels = self.container_labels(service);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         let (cap_add, cap_drop) = self.capabilities(service);
+
+        // `environment` adds a secret reference for each encrypted env file.
         let mut secrets = self.secret_references(service);
         let mut container = ContainerSpec {
             labels,
@@ -43,12 +45,14 @@ impl<'a> Converter<'a> {
             cap_drop,
             ..ContainerSpec::default()
         };
+
         self.apply_host_access(service, &mut container);
         let insecure = insecure_settings(&container);
         if !insecure.is_empty() {
             let message = format!("service runs with reduced isolation: {}", insecure.join(", "));
             self.report.warn(&service.node.position, &service.path, message);
         }
+
         self.apply_process_settings(service, &mut container);
         container
     }
@@ -56,67 +60,66 @@ impl<'a> Converter<'a> {
     /// Applies the process settings to `container`.
     fn apply_process_settings(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let report = &mut *self.report;
-        container.dir =
-            report.parse_field(service, "working_dir", parse_working_dir).unwrap_or_default();
-        let mut text = |key| report.parse_field(service, key, View::string).unwrap_or_default();
-        container.user = text("user");
-        container.stop_signal = text("stop_signal");
-        container.domainname = text("domainname");
-        let mut flag = |key| report.parse_field(service, key, View::boolean);
-        container.init = flag("init");
-        container.read_only = flag("read_only").unwrap_or(false);
-        container.open_stdin = flag("stdin_open").unwrap_or(false);
-        container.tty = flag("tty").unwrap_or(false);
-        container.image = report.parse_field(service, "image", parse_image).unwrap_or_default();
-        container.hostname =
-            report.parse_field(service, "hostname", parse_template).unwrap_or_default();
-        container.command =
-            report.parse_field(service, "entrypoint", parse_entrypoint).unwrap_or_default();
-        // A custom entrypoint already discards the image's command, so an empty command is valid.
-        let has_entrypoint = !container.command.is_empty();
-        let args =
-            |view: &View<'_>| if has_entrypoint { view.strings() } else { parse_command(view) };
-        container.args = report.parse_field(service, "command", args).unwrap_or_default();
-        if container.command == [""] && container.args.is_empty() {
+        container.dir = report.field_or_default(service, "working_dir", parse_working_dir);
+        container.user = report.field_or_default(service, "user", View::string);
+        container.stop_signal = report.field_or_default(service, "stop_signal", View::string);
+        container.domainname = report.field_or_default(service, "domainname", View::string);
+        container.init = report.parse_field(service, "init", View::boolean);
+        container.read_only = report.field_or_default(service, "read_only", View::boolean);
+        container.open_stdin = report.field_or_default(service, "stdin_open", View::boolean);
+        container.tty = report.field_or_default(service, "tty", View::boolean);
+        container.image = report.field_or_default(service, "image", parse_image);
+        container.hostname = report.field_or_default(service, "hostname", parse_template);
+
+        // What Compose calls `entrypoint` and `command`, the Swarm API calls command and args.
+        container.command = report.field_or_default(service, "entrypoint", parse_entrypoint);
+        container.args = if container.command.is_empty() {
+            report.field_or_default(service, "command", parse_command)
+        } else {
+            // A custom entrypoint already discards the image's command, so an empty one is valid.
+            report.field_or_default(service, "command", View::strings)
+        };
+        if container.command == [""]
+            && container.args.is_empty()
+            && let Some(entrypoint) = service.get("entrypoint")
+        {
             let message =
                 "command is required: an empty entrypoint also clears the image's command";
-            report.ok_or_record(
-                service.get("entrypoint").map_or(Ok(()), |view| Err(view.error(message))),
-            );
+            report.errors.push(entrypoint.error(message));
         }
-        container.groups =
-            report.parse_field(service, "group_add", View::strings).unwrap_or_default();
-        container.annotations =
-            report.parse_field(service, "annotations", View::string_map).unwrap_or_default();
-        let pull_policy = report.parse_field(service, "pull_policy", parse_pull_policy);
-        container.set_pull_policy(pull_policy.unwrap_or_default());
-        container.sysctls =
-            report.parse_field(service, "sysctls", View::string_map).unwrap_or_default();
+
+        container.groups = report.field_or_default(service, "group_add", View::strings);
+        container.annotations = report.field_or_default(service, "annotations", View::string_map);
+        container.set_pull_policy(report.field_or_default(
+            service,
+            "pull_policy",
+            parse_pull_policy,
+        ));
+        container.sysctls = report.field_or_default(service, "sysctls", View::string_map);
         container.stop_grace_period =
             report.parse_field(service, "stop_grace_period", View::duration);
-        let oom_score = |view: &View<'_>| view.integer_in(limits::OOM_SCORE_ADJ_RANGE);
-        container.oom_score_adj =
-            report.parse_field(service, "oom_score_adj", oom_score).unwrap_or_default();
+        container.oom_score_adj = report.field_or_default(service, "oom_score_adj", |view| {
+            view.integer_in(limits::OOM_SCORE_ADJ_RANGE)
+        });
+
         let hosts = report.list_items(service, "extra_hosts");
         container.hosts =
             hosts.iter().filter_map(|item| report.ok_or_record(parse_extra_host(item))).collect();
     }
 
     fn capabilities(&mut self, service: &View<'a>) -> (Vec<String>, Vec<String>) {
-        let mut names =
-            |key| self.report.parse_field(service, key, View::strings).unwrap_or_default();
-        effective_capabilities(&names("cap_add"), &names("cap_drop"))
+        let add = self.report.field_or_default(service, "cap_add", View::strings);
+        let drop = self.report.field_or_default(service, "cap_drop", View::strings);
+        effective_capabilities(&add, &drop)
     }
 
     fn userns(&mut self, service: &View<'a>) -> Userns {
-        let parse = |view: &View<'_>| view.parse_with(userns::parse);
-        self.report.parse_field(service, "userns_mode", parse).unwrap_or_default()
+        self.report.field_or_default(service, "userns_mode", |view| view.parse_with(userns::parse))
     }
 
     /// Parses host access settings. Docker services do not support these keys, but Compose files commonly use them.
     fn apply_host_access(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
-        let privileged =
-            self.report.parse_field(service, "privileged", View::boolean).unwrap_or(false);
+        let privileged = self.report.field_or_default(service, "privileged", View::boolean);
         let mut access = HostAccess { privileged, ..HostAccess::default() };
         self.apply_devices(service, &container.env, &mut access);
         container.edit_host_access(|stored| *stored = access);
@@ -125,17 +128,21 @@ impl<'a> Converter<'a> {
 
     fn privileges(&mut self, service: &View<'a>) -> Option<Privileges> {
         let mut privileges = Privileges::default();
+
         for item in self.report.list_items(service, "security_opt") {
+            // Docker accepts both `name=value` and the older `name:value`.
             let option = item.str().unwrap_or_default();
             if option.split(['=', ':']).next().map(str::trim) == Some("label") {
                 let message = "label is ignored: SELinux labeling is not supported";
                 self.report.warn(&item.node.position, &item.path, message);
                 continue;
             }
+
             let read = |path: &str| self.context.read_text(&self.context.resolve_path(path));
             let result = item.parse_with(|option| privileges.apply_option(option, read));
             self.report.ok_or_record(result);
         }
+
         (privileges != Privileges::default()).then_some(privileges)
     }
 
@@ -147,18 +154,18 @@ impl<'a> Converter<'a> {
                 .iter()
                 .filter_map(|item| report.ok_or_record(parse_address(item)))
                 .collect(),
-            search: report.parse_field(service, "dns_search", View::strings).unwrap_or_default(),
-            options: report.parse_field(service, "dns_opt", View::strings).unwrap_or_default(),
+            search: report.field_or_default(service, "dns_search", View::strings),
+            options: report.field_or_default(service, "dns_opt", View::strings),
         };
         (dns != DnsConfig::default()).then_some(dns)
     }
 
     /// Parses the `ulimits` of a service or build.
     pub fn ulimits(&mut self, service: &View<'a>) -> Vec<Ulimit> {
-        let entries = self.report.map_entries(service, "ulimits");
-        let limits = entries.iter().map(|(entry, view)| parse_ulimit(&entry.key, view));
-        let mut limits: Vec<Ulimit> =
-            limits.filter_map(|limit| self.report.ok_or_record(limit)).collect();
+        let mut limits = Vec::new();
+        for (entry, view) in self.report.map_entries(service, "ulimits") {
+            limits.extend(self.report.ok_or_record(parse_ulimit(&entry.key, &view)));
+        }
         limits.sort_by(|a, b| a.name.cmp(&b.name));
         limits
     }
@@ -170,6 +177,7 @@ fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
     let privileges = container.privileges.clone().unwrap_or_default();
     let seccomp = privileges.seccomp.is_some_and(|s| s.mode() == SeccompMode::Unconfined);
     let apparmor = privileges.apparmor.is_some_and(|a| a.mode() == AppArmorMode::Disabled);
+
     let settings = [
         (seccomp, "seccomp=unconfined"),
         (apparmor, "apparmor=unconfined"),
@@ -182,13 +190,14 @@ fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
 /// Returns the effective lists of added and dropped capabilities, sorted and normalized to uppercase with a `CAP_`
 /// prefix. `ALL` replaces all other entries in its list, and adding takes precedence over dropping.
 pub fn effective_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
-    let normalize = |names: &[String]| -> BTreeSet<String> {
-        let names: BTreeSet<String> = names.iter().map(|name| normalize_capability(name)).collect();
-        if names.contains("ALL") { ["ALL".to_owned()].into() } else { names }
-    };
-    let (add, drop) = (normalize(add), normalize(drop));
-    let drop = drop.difference(&add).cloned().collect();
+    let add = normalize_capabilities(add);
+    let drop = normalize_capabilities(drop).difference(&add).cloned().collect();
     (add.into_iter().collect(), drop)
+}
+
+fn normalize_capabilities(names: &[String]) -> BTreeSet<String> {
+    let names: BTreeSet<String> = names.iter().map(|name| normalize_capability(name)).collect();
+    if names.contains("ALL") { ["ALL".to_owned()].into() } else { names }
 }
 
 fn normalize_capability(name: &str) -> String {
@@ -207,23 +216,25 @@ fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
 
 /// Parses `pull_policy`. Every deployment builds images and resolves tags, which satisfies the policies that ask for either.
 fn parse_pull_policy(view: &View<'_>) -> Result<PullPolicy, Diagnostic> {
-    let is_interval = |text: &str| {
-        // The interval can also have the units for days and weeks.
-        text.strip_prefix("every_")
-            .is_some_and(|t| duration::parse(&t.replace(['d', 'w'], "h")).is_ok())
-    };
     match view.str()? {
         "always" => Ok(PullPolicy::Always),
         "never" => Ok(PullPolicy::Never),
         "missing" | "if_not_present" | "build" | "refresh" | "daily" | "weekly" => {
             Ok(PullPolicy::Missing)
         }
-        text if is_interval(text) => Ok(PullPolicy::Missing),
+        text if is_pull_interval(text) => Ok(PullPolicy::Missing),
         text => Err(view.error(format!(
             "must be one of always, never, missing, build, daily, weekly, every_DURATION, not \
              \"{text}\""
         ))),
     }
+}
+
+/// Returns whether `text` has the form `every_DURATION`.
+fn is_pull_interval(text: &str) -> bool {
+    let Some(interval) = text.strip_prefix("every_") else { return false };
+    // Days and weeks are valid here, but not in a Go duration. Only the syntax matters.
+    duration::parse(&interval.replace(['d', 'w'], "h")).is_ok()
 }
 
 fn parse_working_dir(view: &View<'_>) -> Result<String, Diagnostic> {
@@ -269,6 +280,8 @@ fn parse_extra_host(view: &View<'_>) -> Result<String, Diagnostic> {
     let invalid = |reason: &str| view.error(format!("invalid host \"{text}\": {reason}"));
     let (name, address) =
         text.split_once(['=', ':']).ok_or_else(|| invalid("expected name=address"))?;
+
+    // An IPv6 address may be written in brackets.
     let unbracketed = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let address = unbracketed.unwrap_or(address).trim();
     if hosts::is_address(address) && !name.trim().is_empty() {
@@ -284,6 +297,7 @@ fn parse_ulimit(name: &str, view: &View<'_>) -> Result<Ulimit, Diagnostic> {
         let value = parse_ulimit_value(view)?;
         return Ok(Ulimit { name, soft: value, hard: value });
     }
+
     view.entries()?;
     let field = |key: &str| {
         parse_ulimit_value(&view.get(key).ok_or_else(|| view.error("soft and hard are required"))?)

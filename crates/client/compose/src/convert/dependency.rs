@@ -29,8 +29,7 @@ struct DependsOnEntry<'a> {
 impl<'a> Converter<'a> {
     /// Returns the dependencies of the service at `view`, using cluster service names.
     pub fn dependencies(&mut self, view: &View<'a>) -> Vec<Dependency> {
-        let entries =
-            self.report.parse_field(view, "depends_on", parse_depends_on).unwrap_or_default();
+        let entries = self.report.field_or_default(view, "depends_on", parse_depends_on);
         let mut dependencies = Vec::new();
         for entry in entries {
             if self.top_level_object("services", &entry.key).is_some() {
@@ -52,15 +51,16 @@ impl<'a> Converter<'a> {
 
     /// Returns the keys of services referenced with `service_completed_successfully`.
     pub fn find_must_complete_services(&self) -> BTreeSet<String> {
-        let services = self.root.get("services").and_then(|s| s.entries().ok()).unwrap_or_default();
-        // Invalid values are reported when the dependent service is converted.
-        let entries = services
-            .iter()
-            .filter_map(|(_, service)| parse_depends_on(&service.get("depends_on")?).ok())
-            .flatten();
-        let needs_completion =
-            |n: &DependsOnEntry<'_>| n.condition == Some(DependencyCondition::ServiceCompleted);
-        entries.filter(needs_completion).map(|n| n.key).collect()
+        let mut keys = BTreeSet::new();
+        let services = self.root.get("services").and_then(|section| section.entries().ok());
+        for (_, service) in services.unwrap_or_default() {
+            for entry in valid_depends_on(&service) {
+                if entry.condition == Some(DependencyCondition::ServiceCompleted) {
+                    keys.insert(entry.key);
+                }
+            }
+        }
+        keys
     }
 
     /// Sorts services topologically, otherwise preserving their order. A cycle is broken at a dependency without a
@@ -71,38 +71,53 @@ impl<'a> Converter<'a> {
             let keys: Vec<&str> =
                 cycle.iter().map(|(index, _)| services[*index].key.as_str()).collect();
             let message = format!("circular dependency in depends_on: {}", keys.join(", "));
+
             let Some(&(from, to)) = cycle.iter().rev().find(|edge| order.is_ordering_only(**edge))
             else {
                 self.report.errors.push(self.root.error(message));
                 return services;
             };
+
             order.remove_dependency((from, to));
-            let (name, key) = (services[to].spec.name().to_owned(), services[to].key.clone());
+            let name = services[to].spec.name().to_owned();
             services[from].spec.depends_on.retain(|dependency| dependency.service != name);
-            let service = self.top_level_object("services", &services[from].key);
-            let entries = service.and_then(|s| parse_depends_on(&s.get("depends_on")?).ok());
-            let entry = entries.into_iter().flatten().find(|entry| entry.key == key);
-            let view = entry.map_or_else(|| self.root.clone(), |entry| entry.view);
+
+            // A dependency that a key such as `links` implies has no entry to point to.
+            let view = self.depends_on_view(&services[from].key, &services[to].key);
+            let view = view.as_ref().unwrap_or(&self.root);
             self.report.warn(&view.node.position, &view.path, format!("ignored: {message}"));
         }
+
         let mut services: Vec<_> = services.into_iter().map(Some).collect();
         order.into_indices().into_iter().filter_map(|index| services[index].take()).collect()
     }
+
+    /// Returns the entry for `dependency` in the `depends_on` of the service `key`.
+    fn depends_on_view(&self, key: &str, dependency: &str) -> Option<View<'a>> {
+        let service = self.top_level_object("services", key)?;
+        let entry = valid_depends_on(&service).into_iter().find(|entry| entry.key == dependency)?;
+        Some(entry.view)
+    }
+}
+
+/// Returns the `depends_on` entries of `service`, or none if the value is invalid. That error is
+/// reported when the service is converted.
+fn valid_depends_on<'a>(service: &View<'a>) -> Vec<DependsOnEntry<'a>> {
+    let Some(view) = service.get("depends_on") else { return Vec::new() };
+    parse_depends_on(&view).unwrap_or_default()
 }
 
 fn parse_depends_on<'a>(view: &View<'a>) -> Result<Vec<DependsOnEntry<'a>>, Diagnostic> {
-    let parse_entry = |key: &str, view: View<'a>| {
+    let mut entries = Vec::new();
+    for (entry, view) in view.entries()? {
         view.entries()?;
-        let condition = view.get("condition").map(|v| v.choice(&CONDITIONS)).transpose()?;
-        let required = view.get("required").map(|v| v.boolean()).transpose()?;
-        let restart = view.get("restart").map(|v| v.boolean()).transpose()?;
-        Ok(DependsOnEntry {
-            key: key.to_owned(),
-            condition,
-            required: required.unwrap_or(true),
-            restart: restart.unwrap_or(false),
+        entries.push(DependsOnEntry {
+            key: entry.key.clone(),
+            condition: view.parse_optional("condition", |value| value.choice(&CONDITIONS))?,
+            required: view.parse_optional("required", View::boolean)?.unwrap_or(true),
+            restart: view.parse_or_default("restart", View::boolean)?,
             view,
-        })
-    };
-    view.entries()?.into_iter().map(|(entry, view)| parse_entry(&entry.key, view)).collect()
+        });
+    }
+    Ok(entries)
 }

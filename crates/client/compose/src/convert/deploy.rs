@@ -28,7 +28,11 @@ impl<'a> Converter<'a> {
         } else {
             Mode::Replicated(single_replica)
         };
-        let mode = self.report.parse_field(deploy, "mode", |v| v.choice(&modes)).unwrap_or(default);
+        let mode = self
+            .report
+            .parse_field(deploy, "mode", |value| value.choice(&modes))
+            .unwrap_or(default);
+
         let parse_count = |view: &View<'_>| view.integer_in(0..=limits::MAX_REPLICAS);
         let replicas = self.report.parse_field(deploy, "replicas", parse_count);
         let scale = self.report.parse_field(service, "scale", parse_count);
@@ -40,9 +44,11 @@ impl<'a> Converter<'a> {
             );
             self.report.errors.push(service.error(message));
         }
+
         let Some(replicas) = replicas.or(scale) else { return mode };
         match mode {
             Mode::Replicated(_) => Mode::Replicated(ReplicatedMode { replicas }),
+            // As in Docker, the replicas of a job are both its concurrency and its completions.
             Mode::ReplicatedJob(_) => Mode::ReplicatedJob(ReplicatedJobMode {
                 max_concurrent: replicas,
                 total_completions: replicas,
@@ -58,7 +64,7 @@ impl<'a> Converter<'a> {
     /// Parses `deploy.endpoint_mode`, which defaults to `vip`.
     pub fn endpoint_mode(&mut self, deploy: &View<'a>) -> EndpointMode {
         let modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::Dnsrr)];
-        self.report.parse_field(deploy, "endpoint_mode", |v| v.choice(&modes)).unwrap_or_default()
+        self.report.field_or_default(deploy, "endpoint_mode", |value| value.choice(&modes))
     }
 
     /// Parses `update_config` or `rollback_config`.
@@ -70,11 +76,13 @@ impl<'a> Converter<'a> {
     ) -> Option<UpdateConfig> {
         let view = deploy.get(key)?;
         self.report.ok_or_record(view.entries())?;
+
         if is_job {
             let message = "update and rollback configuration is not supported for jobs";
             self.report.errors.push(view.error(message));
             return None;
         }
+
         let actions = [
             ("pause", FailureAction::FailurePause),
             ("continue", FailureAction::FailureContinue),
@@ -82,17 +90,16 @@ impl<'a> Converter<'a> {
         ];
         let orders =
             [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
+
         let report = &mut *self.report;
-        let action = report.parse_field(&view, "failure_action", |v| v.choice(&actions));
-        let order = report.parse_field(&view, "order", |v| v.choice(&orders));
+        let action = report.parse_field(&view, "failure_action", |value| value.choice(&actions));
+        let order = report.parse_field(&view, "order", |value| value.choice(&orders));
         Some(UpdateConfig {
             parallelism: report.parse_field(&view, "parallelism", View::integer).unwrap_or(1),
             delay: report.parse_field(&view, "delay", View::duration),
             failure_action: action.unwrap_or_default().into(),
             monitor: report.parse_field(&view, "monitor", View::duration),
-            max_failure_ratio: report
-                .parse_field(&view, "max_failure_ratio", parse_ratio)
-                .unwrap_or_default(),
+            max_failure_ratio: report.field_or_default(&view, "max_failure_ratio", parse_ratio),
             order: order.unwrap_or_default().into(),
         })
     }
@@ -114,11 +121,14 @@ impl<'a> Converter<'a> {
             }
             return self.report.ok_or_record(parse_restart(&view)).flatten();
         };
+
         if let Some(short_form) = short_form {
+            // Parsed only so that an invalid value is still reported.
             self.report.ok_or_record(parse_restart(&short_form));
             let message = "ignored: deploy.restart_policy takes precedence";
             self.report.warn(&short_form.node.position, &short_form.path, message);
         }
+
         self.report.ok_or_record(view.entries())?;
         let conditions = [
             ("any", RestartCondition::Any),
@@ -129,14 +139,13 @@ impl<'a> Converter<'a> {
             ("unless-stopped", RestartCondition::Any),
             ("no", RestartCondition::None),
         ];
+
         let report = &mut *self.report;
-        let condition = report.parse_field(&view, "condition", |v| v.choice(&conditions));
+        let condition = report.parse_field(&view, "condition", |value| value.choice(&conditions));
         Some(RestartPolicy {
             condition: condition.unwrap_or_default().into(),
             delay: report.parse_field(&view, "delay", View::duration),
-            max_attempts: report
-                .parse_field(&view, "max_attempts", View::integer)
-                .unwrap_or_default(),
+            max_attempts: report.field_or_default(&view, "max_attempts", View::integer),
             window: report.parse_field(&view, "window", View::duration),
         })
     }
@@ -148,36 +157,35 @@ impl<'a> Converter<'a> {
         if view.is_none() && platform.is_none() {
             return None;
         }
+
         let mut placement =
             Placement { platforms: Vec::from_iter(platform), ..Placement::default() };
-        if let Some(view) = view {
-            self.report.ok_or_record(view.entries())?;
-            let constraints = self.report.list_items(&view, "constraints");
-            let preferences = self.report.list_items(&view, "preferences");
-            let report = &mut *self.report;
-            placement.constraints = constraints
-                .iter()
-                .filter_map(|item| report.ok_or_record(parse_constraint(item)))
-                .collect();
-            for item in &preferences {
-                let Some(preference) = report.ok_or_record(parse_preference(item)) else {
-                    continue;
-                };
-                if constraint::is_spread_descriptor(&preference.spread) {
-                    placement.preferences.push(preference)
-                } else {
-                    let message = format!(
-                        "spread: {} is ignored: tasks are always spread across nodes; use \
-                         node.labels.NAME to spread by label",
-                        preference.spread
-                    );
-                    report.warn(&item.node.position, &item.path, message);
-                }
-            }
-            placement.max_replicas = report
-                .parse_field(&view, "max_replicas_per_node", View::integer)
-                .unwrap_or_default();
+        let Some(view) = view else { return Some(placement) };
+        self.report.ok_or_record(view.entries())?;
+
+        let report = &mut *self.report;
+        let constraints = report.list_items(&view, "constraints");
+        let preferences = report.list_items(&view, "preferences");
+        for item in &constraints {
+            placement.constraints.extend(report.ok_or_record(parse_constraint(item)));
         }
+
+        for item in &preferences {
+            let Some(preference) = report.ok_or_record(parse_preference(item)) else { continue };
+            if constraint::is_spread_descriptor(&preference.spread) {
+                placement.preferences.push(preference);
+            } else {
+                let message = format!(
+                    "spread: {} is ignored: tasks are always spread across nodes; use \
+                     node.labels.NAME to spread by label",
+                    preference.spread
+                );
+                report.warn(&item.node.position, &item.path, message);
+            }
+        }
+
+        placement.max_replicas =
+            report.field_or_default(&view, "max_replicas_per_node", View::integer);
         Some(placement)
     }
 }
@@ -200,13 +208,18 @@ pub fn parse_restart(view: &View<'_>) -> Result<Option<RestartPolicy>, Diagnosti
             "must be one of no, always, unless-stopped, on-failure[:attempts], not \"{text}\""
         ))
     };
+
     let condition = match (policy, count) {
         ("no", None) => return Ok(None),
         ("always" | "unless-stopped", None) => RestartCondition::Any,
         ("on-failure", _) => RestartCondition::OnFailure,
         _ => return Err(invalid()),
     };
-    let max_attempts = count.map_or(Ok(0), str::parse).map_err(|_| invalid())?;
+
+    let max_attempts = match count {
+        Some(count) => count.parse().map_err(|_| invalid())?,
+        None => 0,
+    };
     Ok(Some(RestartPolicy { condition: condition.into(), max_attempts, ..Default::default() }))
 }
 

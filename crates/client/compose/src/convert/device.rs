@@ -23,6 +23,8 @@ impl<'a> Converter<'a> {
             let rule = item.parse_with(host_access::parse_device_rule).and_then(|_| item.string());
             access.device_cgroup_rules.extend(report.ok_or_record(rule));
         }
+
+        // `gpus` is either a count or a list of requests, which have the form of reservations.
         let mut requests = Vec::new();
         match service.get("gpus") {
             Some(view) if view.node.scalar().is_some() => {
@@ -35,9 +37,11 @@ impl<'a> Converter<'a> {
         if let Some(reservations) = resources.and_then(|view| view.get("reservations")) {
             requests.extend(report.list_items(&reservations, "devices"));
         }
+
         for item in requests {
             report.ok_or_record(apply_request(&item, access));
         }
+
         report.parse_field(service, "runtime", |view| apply_runtime(view, env, access));
     }
 }
@@ -47,10 +51,12 @@ fn parse_device(item: &View<'_>) -> Result<Device, Diagnostic> {
     if item.node.scalar().is_some() {
         return item.parse_with(host_access::parse_device);
     }
+
     item.entries()?;
-    let source = item.get("source").ok_or_else(|| item.error("source is required"))?.str()?;
-    let text = |key: &str, default| item.get(key).map_or(Ok(default), |view| view.str());
-    let (target, permissions) = (text("target", source)?, text("permissions", "rwm")?);
+    let source = item.required("source")?.str()?;
+    let target = item.parse_optional("target", View::str)?.unwrap_or(source);
+    let permissions = item.parse_optional("permissions", View::str)?.unwrap_or("rwm");
+
     // The long syntax of a CDI device repeats its name as the target.
     let device = if host_access::is_cdi_name(source) {
         source.to_owned()
@@ -63,14 +69,17 @@ fn parse_device(item: &View<'_>) -> Result<Device, Diagnostic> {
 /// Adds an item of `gpus` or of the device reservations.
 fn apply_request(item: &View<'_>, access: &mut HostAccess) -> Result<(), Diagnostic> {
     item.entries()?;
-    let strings = |key: &str| item.get(key).map_or(Ok(Vec::new()), |view| view.strings());
-    let (capabilities, device_ids) = (strings("capabilities")?, strings("device_ids")?);
-    let driver = item.get("driver").map(|view| view.string()).transpose()?.unwrap_or_default();
+    let capabilities = item.parse_or_default("capabilities", View::strings)?;
+    let device_ids = item.parse_or_default("device_ids", View::strings)?;
+    let driver = item.parse_or_default("driver", View::string)?;
+    // A count of 0 means that none is set, so it may accompany `device_ids`.
     let count = item.get("count").filter(|view| view.str() != Ok("0"));
     let count = count.map(|view| view.parse_with(gpu::parse_count)).transpose()?;
+
     if count.is_some() && !device_ids.is_empty() {
         return Err(item.error(gpu::GpuError::CountAndIds));
     }
+
     if driver == "cdi" {
         if device_ids.is_empty() || !device_ids.iter().all(|id| host_access::is_cdi_name(id)) {
             let message = "the cdi driver requires device_ids such as vendor.com/class=name";
@@ -80,9 +89,12 @@ fn apply_request(item: &View<'_>, access: &mut HostAccess) -> Result<(), Diagnos
         access.devices.extend(devices);
         return Ok(());
     }
+
+    for name in &capabilities {
+        gpu::check_capability(name).map_err(|error| item.error(error))?;
+    }
     let request = GpuRequest { driver, count: count.unwrap_or(0), device_ids };
-    let checked = capabilities.iter().try_for_each(|name| gpu::check_capability(name));
-    checked.and_then(|()| request.check()).map_err(|error| item.error(error))?;
+    request.check().map_err(|error| item.error(error))?;
     access.gpus.push(request);
     Ok(())
 }
@@ -100,11 +112,13 @@ fn apply_runtime(
              the names runc and nvidia; for stronger isolation, set userns_mode: private"
         )));
     }
-    // GPU images set the variable to `all`.
+
+    // If the service does not set the variable, assume `all`, which is what GPU images set.
     let visible = env.iter().find_map(|entry| entry.strip_prefix(VISIBLE_DEVICES)).unwrap_or("all");
     if name != NVIDIA || access.has_cdi_devices() || matches!(visible, "" | "none" | "void") {
         return Ok(());
     }
+
     let ids = visible.split(',').map(str::trim).filter(|id| *id != "all").map(str::to_owned);
     let request = GpuRequest { driver: NVIDIA.into(), count: 0, device_ids: ids.collect() };
     request.check().map_err(|error| view.error(error))?;

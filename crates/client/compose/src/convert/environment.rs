@@ -12,6 +12,16 @@ use crate::dotenv::{self, Dotenv};
 use crate::env_file::{self, EnvFile};
 use crate::view::View;
 
+/// The syntax of an env file or label file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    /// `format: raw`: the verbatim syntax of Docker Swarm, without warnings.
+    Raw,
+    /// The syntax of Docker Swarm if the file is valid in it, and otherwise that of Compose.
+    /// `hint` is appended to the warnings about suspicious lines.
+    Detected { hint: &'static str },
+}
+
 impl<'a> Converter<'a> {
     /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`. Adds the variables of encrypted
     /// env files to `secrets`.
@@ -21,15 +31,19 @@ impl<'a> Converter<'a> {
         secrets: &mut Vec<SecretReference>,
     ) -> Vec<String> {
         let (mut variables, mut encrypted) = self.env_files(service);
+
+        // A variable that a secret sets with `x-env` overrides the env files.
         let targets = secrets.iter().filter_map(|secret| secret.env.as_ref());
         let secret_names: BTreeSet<String> = targets.map(|target| target.name.clone()).collect();
         variables.retain(|name, _| !secret_names.contains(name));
         encrypted.retain(|name, _| !secret_names.contains(name));
+
         for (entry, view) in self.report.map_entries(service, "environment") {
             encrypted.remove(&entry.key);
             if secret_names.contains(&entry.key) {
                 self.report.errors.push(view.error("the variable is also set by a secret's x-env"));
             }
+
             let value = if entry.node.is_null() {
                 self.context.env.get(&entry.key).cloned()
             } else {
@@ -50,14 +64,18 @@ impl<'a> Converter<'a> {
                 }
                 None => {}
             }
+
             variables.insert(entry.key.clone(), value);
         }
-        let line = |(key, value): (String, Option<String>)| match value {
-            Some(value) => format!("{key}={value}"),
-            None => key,
-        };
+
         secrets.extend(encrypted.into_values());
-        variables.into_iter().map(line).collect()
+        variables
+            .into_iter()
+            .map(|(key, value)| match value {
+                Some(value) => format!("{key}={value}"),
+                None => key,
+            })
+            .collect()
     }
 
     /// Returns the variables of the plain and of the encrypted env files. The last file that defines a name takes precedence.
@@ -65,22 +83,24 @@ impl<'a> Converter<'a> {
         &mut self,
         service: &View<'a>,
     ) -> (BTreeMap<String, Option<String>>, BTreeMap<String, SecretReference>) {
-        let (mut variables, mut encrypted) = (BTreeMap::new(), BTreeMap::<String, _>::new());
+        let mut variables = BTreeMap::<String, _>::new();
+        let mut encrypted = BTreeMap::<String, _>::new();
+
         for (index, item) in self.report.list_items(service, "env_file").iter().enumerate() {
-            let references = self.encrypted_env_file(service, item, index);
-            match self.report.ok_or_record(references) {
-                Some(Some(references)) => {
-                    variables.retain(|name: &String, _| !references.contains_key(name));
+            match self.encrypted_env_file(service, item, index) {
+                Ok(Some(references)) => {
+                    variables.retain(|name, _| !references.contains_key(name));
                     encrypted.extend(references);
                 }
-                Some(None) => {
+                // The file is not encrypted.
+                Ok(None) => {
                     let file = self.load_env_file(item);
                     for (name, value) in self.report.ok_or_record(file).unwrap_or_default() {
                         encrypted.remove(&name);
                         variables.insert(name, Some(value));
                     }
                 }
-                None => {}
+                Err(error) => self.report.errors.push(error),
             }
         }
         (variables, encrypted)
@@ -88,11 +108,15 @@ impl<'a> Converter<'a> {
 
     fn load_env_file(&mut self, item: &View<'a>) -> Result<Vec<(String, String)>, Diagnostic> {
         item.entries()?;
-        let path = item.get("path").ok_or_else(|| item.error("path is required"))?;
-        let required = item.get("required").map(|r| r.boolean()).transpose()?.unwrap_or(true);
-        let raw = item.get("format").map(|f| f.choice(&[("raw", ())])).transpose()?.is_some();
-        let warning_hint = (!raw).then_some(" (set format: raw if this is intended)");
-        let variables = self.read_variables(&path, required, warning_hint)?;
+        let path = item.required("path")?;
+        let required = item.parse_optional("required", View::boolean)?.unwrap_or(true);
+        let format = match item.get("format") {
+            Some(format) => format.choice(&[("raw", Format::Raw)])?,
+            None => Format::Detected { hint: " (set format: raw if this is intended)" },
+        };
+
+        let variables = self.read_variables(&path, required, format)?;
+
         for (name, value) in &variables {
             template::check_value(value).map_err(|error| {
                 path.error(format!("{}: {name}: {error}", path.str().unwrap_or_default()))
@@ -101,16 +125,16 @@ impl<'a> Converter<'a> {
         Ok(variables)
     }
 
-    /// Reads the variables from an env file. Warnings about suspicious lines are emitted with `warning_hint` appended,
-    /// or suppressed if it is `None`.
+    /// Reads the variables from the file that `view` names.
     fn read_variables(
         &mut self,
         view: &View<'a>,
         required: bool,
-        warning_hint: Option<&str>,
+        format: Format,
     ) -> Result<Vec<(String, String)>, Diagnostic> {
         let path = self.context.resolve_path(view.str()?);
         let display_path = path.display();
+
         let text = match self.context.read_text(&path) {
             Ok(text) => text,
             Err(error) if !required && error.kind() == io::ErrorKind::NotFound => {
@@ -118,23 +142,25 @@ impl<'a> Converter<'a> {
             }
             Err(error) => return Err(view.error(format!("failed to read {display_path}: {error}"))),
         };
+
         let lookup = |name: &str| self.context.env.get(name).cloned();
-        // Docker Swarm rejects `export A=b` and `A = b`, so such a file is written in the syntax of Compose.
-        let parse_dotenv = |error| match dotenv::parse(&text, &self.context.env) {
-            Ok(file) if warning_hint.is_some() => Ok(from_dotenv(file, lookup)),
-            _ => Err(error),
-        };
-        let EnvFile { variables, warnings } = env_file::parse(&text, lookup)
-            .or_else(parse_dotenv)
-            .map_err(|error| view.error(format!("{display_path}: {error}")))?;
-        for (warning, hint) in
-            warnings.iter().flat_map(|warning| warning_hint.map(|hint| (warning, hint)))
+        let mut parsed = env_file::parse(&text, lookup);
+        // Docker Swarm rejects `export A=b` and `A = b`, so such a file is written in the syntax of
+        // Compose. If it is invalid there too, the first error is reported.
+        if parsed.is_err()
+            && format != Format::Raw
+            && let Ok(file) = dotenv::parse(&text, &self.context.env)
         {
-            self.report.warn(
-                &view.node.position,
-                &view.path,
-                format!("{display_path}: {warning}{hint}"),
-            );
+            parsed = Ok(from_dotenv(file, lookup));
+        }
+        let EnvFile { variables, warnings } =
+            parsed.map_err(|error| view.error(format!("{display_path}: {error}")))?;
+
+        if let Format::Detected { hint } = format {
+            for warning in warnings {
+                let message = format!("{display_path}: {warning}{hint}");
+                self.report.warn(&view.node.position, &view.path, message);
+            }
         }
         Ok(variables)
     }
@@ -143,26 +169,24 @@ impl<'a> Converter<'a> {
     pub fn container_labels(&mut self, service: &View<'a>) -> BTreeMap<String, String> {
         let mut labels = BTreeMap::new();
         for item in self.report.list_items(service, "label_file") {
-            let entries = self.read_variables(&item, true, Some(""));
+            let entries = self.read_variables(&item, true, Format::Detected { hint: "" });
             let entries = self.report.ok_or_record(entries).unwrap_or_default();
             labels.extend(entries);
         }
-        labels.extend(
-            self.report.parse_field(service, "labels", View::string_map).unwrap_or_default(),
-        );
+        labels.extend(self.report.field_or_default(service, "labels", View::string_map));
         labels
     }
 }
 
 /// Converts a parsed `.env` file. A name without a value is resolved with `lookup`.
 fn from_dotenv(file: Dotenv, lookup: impl Fn(&str) -> Option<String>) -> EnvFile {
-    let resolve = |(name, value): (String, Option<String>)| {
-        let value = value.or_else(|| lookup(&name))?;
-        Some((name, value))
-    };
-    let warnings = file.warnings.into_iter().map(|(line, text)| format!("line {line}: {text}"));
-    EnvFile {
-        variables: file.entries.into_iter().filter_map(resolve).collect(),
-        warnings: warnings.collect(),
+    let mut variables = Vec::new();
+    for (name, value) in file.entries {
+        if let Some(value) = value.or_else(|| lookup(&name)) {
+            variables.push((name, value));
+        }
     }
+
+    let warnings = file.warnings.into_iter().map(|(line, text)| format!("line {line}: {text}"));
+    EnvFile { variables, warnings: warnings.collect() }
 }

@@ -22,23 +22,27 @@ impl<'a> Converter<'a> {
             Some(Mode::GlobalJob(_)) => (false, true),
             Some(Mode::Global(_)) => (false, false),
         };
+
         spec.schedule = self.schedule(deploy);
         spec.autoscale = self.autoscale(deploy);
         if let (Some(autoscale), Some(Mode::Replicated(mode))) = (&spec.autoscale, &mut spec.mode) {
+            // The service starts within the bounds of its rule.
             mode.replicas = mode.replicas.min(autoscale.max).max(autoscale.min);
         }
-        let singleton =
-            self.report.parse_field(deploy, "x-singleton", View::boolean).unwrap_or(false);
-        let access = |view: &View<'_>| view.parse_with(docker_socket::parse);
-        let access = self.report.parse_field(deploy, DOCKER_SOCKET_KEY, access).unwrap_or_default();
+
+        let singleton = self.report.field_or_default(deploy, "x-singleton", View::boolean);
+        let access = self.report.field_or_default(deploy, DOCKER_SOCKET_KEY, |view| {
+            view.parse_with(docker_socket::parse)
+        });
         if let Some(task) = &mut spec.task {
             task.singleton = singleton;
             if let Some(container) = &mut task.container {
                 container.set_docker_socket(access);
             }
         }
-        spec.priority =
-            self.report.parse_field(deploy, "x-priority", View::integer).unwrap_or_default();
+
+        spec.priority = self.report.field_or_default(deploy, "x-priority", View::integer);
+
         for (key, is_set, is_allowed, modes) in [
             ("x-schedule", spec.schedule.is_some(), is_job, "replicated-job or global-job"),
             ("x-autoscale", spec.autoscale.is_some(), is_replicated && !is_job, "replicated"),
@@ -58,21 +62,23 @@ impl<'a> Converter<'a> {
             let cron = self.report.ok_or_record(view.string())?;
             return Some(Schedule { cron, ..Schedule::default() });
         }
+
         self.report.ok_or_record(view.entries())?;
         let policies = [
             ("forbid", Concurrency::Forbid),
             ("allow", Concurrency::Allow),
             ("replace", Concurrency::Replace),
         ];
+
         let report = &mut *self.report;
-        let cron = view.get("cron").ok_or_else(|| view.error("cron is required"));
+        let cron = view.required("cron");
         let cron = report.ok_or_record(cron.and_then(|cron| cron.string()))?;
-        let concurrency = report.parse_field(&view, "concurrency", |v| v.choice(&policies));
+        let concurrency = report.parse_field(&view, "concurrency", |value| value.choice(&policies));
         Some(Schedule {
             cron,
-            timezone: report.parse_field(&view, "timezone", View::string).unwrap_or_default(),
+            timezone: report.field_or_default(&view, "timezone", View::string),
             concurrency: concurrency.unwrap_or(Concurrency::Forbid).into(),
-            history_limit: report.parse_field(&view, "history", View::integer).unwrap_or_default(),
+            history_limit: report.field_or_default(&view, "history", View::integer),
         })
     }
 
@@ -84,17 +90,20 @@ impl<'a> Converter<'a> {
         if view.get("max").is_none() {
             report.errors.push(view.error("max is required"));
         }
+
         let parse_min = |view: &View<'_>| view.integer_in(0..=limits::MAX_REPLICAS);
         let parse_max = |view: &View<'_>| view.integer_in(1..=limits::MAX_REPLICAS);
         let parse_rate = |view: &View<'_>| view.integer_in(1..=u32::MAX);
         let rule = Autoscale {
             min: report.parse_field(&view, "min", parse_min).unwrap_or(1),
             max: report.parse_field(&view, "max", parse_max)?,
-            cpu_percent: report.parse_field(&view, "cpu", parse_percent).unwrap_or(0),
-            requests_per_second: report.parse_field(&view, "rps", parse_rate).unwrap_or(0),
+            cpu_percent: report.field_or_default(&view, "cpu", parse_percent),
+            requests_per_second: report.field_or_default(&view, "rps", parse_rate),
             cooldown: report.parse_field(&view, "cooldown", View::duration),
             idle: report.parse_field(&view, "idle", View::duration),
         };
+
+        // An invalid value was replaced by its default, which could cause a misleading error below.
         if report.errors.len() > error_count {
             return None;
         }
@@ -108,7 +117,8 @@ fn parse_percent(view: &View<'_>) -> Result<u32, Diagnostic> {
     let allowed = limits::AUTOSCALE_PERCENT_RANGE;
     let number = text.strip_suffix('%').and_then(|number| number.parse::<u32>().ok());
     number.filter(|number| allowed.contains(number)).ok_or_else(|| {
-        let (min, max) = (allowed.start(), allowed.end());
+        let min = allowed.start();
+        let max = allowed.end();
         view.error(format!("must be from {min}% to {max}%, such as 70%, not \"{text}\""))
     })
 }

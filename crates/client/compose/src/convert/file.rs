@@ -33,59 +33,68 @@ const CONFIG: FileKind = FileKind {
     size_limit: limits::CONFIG_SIZE_LIMIT,
 };
 
+/// A top-level secret or config with its data.
+struct LoadedObject {
+    key: String,
+    meta: ObjectMeta,
+    /// Empty if the object is external, or if its data is invalid or was not provided.
+    data: Vec<u8>,
+    template_driver: String,
+}
+
 impl<'a> Converter<'a> {
     /// Returns all secrets with their data, sorted by key.
     pub fn secrets(&mut self) -> Vec<StackSecret> {
-        let mut secrets: Vec<_> = self
-            .load_objects(&SECRET)
-            .into_iter()
-            .map(|(key, meta, data, template_driver)| {
-                let annotations = Some(meta.annotations());
-                let view = self.top_level_object(SECRET.section, &key).filter(|_| !data.is_empty());
-                let sops = view.and_then(|view| self.sops_source(&view, &data));
-                let spec = SecretSpec { annotations, data, template_driver, sops };
-                StackSecret { key, name: meta.name, external: meta.external, spec }
-            })
-            .collect();
+        let mut secrets = Vec::new();
+        for LoadedObject { key, meta, data, template_driver } in self.load_objects(&SECRET) {
+            let sops = match self.top_level_object(SECRET.section, &key) {
+                Some(view) if !data.is_empty() => self.sops_source(&view, &data),
+                _ => None,
+            };
+            let spec =
+                SecretSpec { annotations: Some(meta.annotations()), data, template_driver, sops };
+            secrets.push(StackSecret { key, name: meta.name, external: meta.external, spec });
+        }
+
         secrets.sort_by(|a, b| a.key.cmp(&b.key));
         secrets
     }
 
     /// Returns all configs with their data, sorted by key.
     pub fn configs(&mut self) -> Vec<StackConfig> {
-        let mut configs: Vec<_> = self
-            .load_objects(&CONFIG)
-            .into_iter()
-            .map(|(key, meta, data, template_driver)| {
-                let annotations = Some(meta.annotations());
-                let spec = ConfigSpec { annotations, data, template_driver };
-                StackConfig { key, name: meta.name, external: meta.external, spec }
-            })
-            .collect();
+        let mut configs = Vec::new();
+        for LoadedObject { key, meta, data, template_driver } in self.load_objects(&CONFIG) {
+            let spec = ConfigSpec { annotations: Some(meta.annotations()), data, template_driver };
+            configs.push(StackConfig { key, name: meta.name, external: meta.external, spec });
+        }
+
         configs.sort_by(|a, b| a.key.cmp(&b.key));
         configs
     }
 
-    /// Returns the key, metadata, data and template driver of every object of the given kind.
-    fn load_objects(&mut self, kind: &FileKind) -> Vec<(String, ObjectMeta, Vec<u8>, String)> {
+    fn load_objects(&mut self, kind: &FileKind) -> Vec<LoadedObject> {
         let mut objects = Vec::new();
         for (entry, view) in self.report.map_entries(&self.root.clone(), kind.section) {
             let mut creation_only_keys = kind.source_keys.to_vec();
             creation_only_keys.extend(["labels", "template_driver", "x-sops", "x-sops-extract"]);
             let meta =
                 self.object_meta(entry, &view, &creation_only_keys, ExternalConflict::Ignore);
+
             self.check_name(entry, &view, &meta, name::validate_secret_or_config);
             let data = if meta.external { Vec::new() } else { self.load_data(kind, entry, &view) };
-            let driver = self.template_driver(&view, meta.external, &data);
-            objects.push((entry.key.clone(), meta, data, driver));
+            let template_driver = self.template_driver(&view, meta.external, &data);
+            objects.push(LoadedObject { key: entry.key.clone(), meta, data, template_driver });
         }
         objects
     }
 
     /// Returns `golang` if the data is a template, otherwise an empty string.
     fn template_driver(&mut self, view: &View<'a>, external: bool, data: &[u8]) -> String {
-        let driver = view.get("template_driver").filter(|_| !external);
-        let Some(driver) = driver else { return String::new() };
+        if external {
+            return String::new();
+        }
+        let Some(driver) = view.get("template_driver") else { return String::new() };
+
         if self.report.ok_or_record(driver.choice(&[(template::DRIVER, ())])).is_some()
             && let Err(error) = template::check_data(data)
         {
@@ -103,15 +112,17 @@ impl<'a> Converter<'a> {
             self.report_error(entry, view, message);
             return Vec::new();
         };
-        if let Some(missing) = view.get(source).filter(|view| self.is_omitted(source, view)) {
-            let name = missing.str().unwrap_or_default();
+
+        let Some(value) = view.get(source) else { return Vec::new() };
+        if self.is_omitted(source, &value) {
+            let name = value.str().unwrap_or_default();
             let message = format!("{name} was not provided, so the current data is kept");
-            self.report.warn(&missing.node.position, &missing.path, message);
+            self.report.warn(&value.node.position, &value.path, message);
             return Vec::new();
         }
-        let read = |source_view: &View<'a>| self.read_data(kind, source, source_view);
-        let data = view.get(source).map(|view| read(&view));
-        data.and_then(|data| self.report.ok_or_record(data)).unwrap_or_default()
+
+        let data = self.read_data(kind, source, &value);
+        self.report.ok_or_record(data).unwrap_or_default()
     }
 
     /// Returns whether the file or variable that `view` names is missing from a partial project.
@@ -143,8 +154,10 @@ impl<'a> Converter<'a> {
                 Some(value) => value.clone().into_bytes(),
                 None => return Err(view.error(format!("variable {text} is not set"))),
             },
+            // `content` holds the data itself.
             _ => text.as_bytes().to_vec(),
         };
+
         if (1..kind.size_limit).contains(&data.len()) {
             Ok(data)
         } else {
@@ -163,6 +176,7 @@ impl<'a> Converter<'a> {
             .map(|(secret_name, file)| {
                 let mut secret =
                     SecretReference { secret_name, file: Some(file), ..Default::default() };
+                // `reference` encodes an `x-env` target as a file name.
                 secret.decode_env_target();
                 secret
             })
@@ -209,8 +223,9 @@ impl<'a> Converter<'a> {
             let hint = format!("declare it in the top-level {section} section");
             source.error(format!("undefined {singular} \"{key}\": {hint}"))
         })?;
-        let explicit_name = object.get("name").map(|name| name.string()).transpose()?;
-        let external = object.get("external").map(|e| e.boolean()).transpose()?.unwrap_or(false);
+
+        let explicit_name = object.parse_optional("name", View::string)?;
+        let external = object.parse_or_default("external", View::boolean)?;
         Ok(if external {
             explicit_name.unwrap_or_else(|| key.to_owned())
         } else {
@@ -224,21 +239,26 @@ impl<'a> Converter<'a> {
         kind: &FileKind,
     ) -> Result<(String, FileTarget), Diagnostic> {
         item.entries()?;
-        let source = item.get("source").ok_or_else(|| item.error("source is required"))?;
+        let source = item.required("source")?;
         let key = source.str()?;
         let name = self.object_name(kind.section, key, &source)?;
-        if let Some(variable) = item.get("x-env").filter(|_| kind.section == SECRET.section) {
+
+        if kind.section == SECRET.section
+            && let Some(variable) = item.get("x-env")
+        {
             let target = env_target(item, &variable)?.to_file_name();
             return Ok((name, FileTarget { name: target, ..FileTarget::default() }));
         }
+
         let target = self.report.parse_field(item, "target", View::string);
         let mode = self.report.parse_field(item, "mode", file_mode::parse);
-        let mut owner =
-            |key| self.report.parse_field(item, key, View::string).unwrap_or_else(|| "0".into());
+        let uid = self.report.parse_field(item, "uid", View::string);
+        let gid = self.report.parse_field(item, "gid", View::string);
+        // As in Docker, the file is named after the key and owned by root by default.
         let file = FileTarget {
             name: target.unwrap_or_else(|| key.to_owned()),
-            uid: owner("uid"),
-            gid: owner("gid"),
+            uid: uid.unwrap_or_else(|| "0".into()),
+            gid: gid.unwrap_or_else(|| "0".into()),
             mode: mode.unwrap_or(defaults::FILE_MODE),
         };
         file_mode::warn_if_decimal(item, self.report);
@@ -254,6 +274,8 @@ fn env_target(item: &View<'_>, variable: &View<'_>) -> Result<EnvTarget, Diagnos
             other.error("cannot be used with x-env: list the secret again to also mount it")
         );
     }
+
     let target = EnvTarget { name: variable.string()?, from_dotenv: false };
-    target.check_name().map(|()| target).map_err(|error| variable.error(error))
+    target.check_name().map_err(|error| variable.error(error))?;
+    Ok(target)
 }

@@ -11,6 +11,7 @@ const MAX_MODE: u32 = 0o7777;
 pub fn parse(view: &View<'_>) -> Result<u32, Diagnostic> {
     let text = view.str()?;
     let digits = text.strip_prefix("0o").or_else(|| text.strip_prefix('0'));
+
     let parsed = match digits {
         Some("") => Ok(0),
         Some(octal) => u32::from_str_radix(octal, 8),

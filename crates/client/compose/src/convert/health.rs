@@ -11,22 +11,25 @@ impl<'a> Converter<'a> {
     pub fn healthcheck(&mut self, service: &View<'a>) -> Option<HealthConfig> {
         let view = service.get("healthcheck")?;
         self.report.ok_or_record(view.entries())?;
+
         let report = &mut *self.report;
         let test = report.parse_field(&view, "test", parse_test);
-        let disable = report.parse_field(&view, "disable", View::boolean).unwrap_or(false);
+        let disable = report.field_or_default(&view, "disable", View::boolean);
         let mut health = HealthConfig {
             test: test.unwrap_or_default(),
             interval: report.parse_field(&view, "interval", View::duration),
             timeout: report.parse_field(&view, "timeout", View::duration),
             start_period: report.parse_field(&view, "start_period", View::duration),
             start_interval: report.parse_field(&view, "start_interval", View::duration),
-            retries: report.parse_field(&view, "retries", View::integer).unwrap_or_default(),
+            retries: report.field_or_default(&view, "retries", View::integer),
         };
+
         if disable {
             let no_test = health.test.is_empty() || health.test == ["NONE"];
             if !no_test {
                 report.errors.push(view.error("test and disable can't be set at the same time"));
             }
+            // In the Docker API, the test `NONE` also disables the health check of the image.
             health = HealthConfig { test: vec!["NONE".into()], ..HealthConfig::default() };
         }
         Some(health)

@@ -18,18 +18,20 @@ impl<'a> Converter<'a> {
 
     fn hook(&mut self, item: &View<'a>) -> Option<Hook> {
         self.report.ok_or_record(item.entries())?;
-        let command = item.get("command").ok_or_else(|| item.error("command is required"));
+        let command = item.required("command");
         let command = self.report.ok_or_record(command.and_then(|view| view.strings()))?;
+
         let env = self.hook_environment(item);
         let report = &mut *self.report;
         let hook = Hook {
             command,
             env,
-            user: report.parse_field(item, "user", View::string).unwrap_or_default(),
-            privileged: report.parse_field(item, "privileged", View::boolean).unwrap_or(false),
-            dir: report.parse_field(item, "working_dir", View::string).unwrap_or_default(),
+            user: report.field_or_default(item, "user", View::string),
+            privileged: report.field_or_default(item, "privileged", View::boolean),
+            dir: report.field_or_default(item, "working_dir", View::string),
             timeout: report.parse_field(item, "x-timeout", View::duration),
         };
+
         report.ok_or_record(hook.validate().map_err(|error| item.error(error)))?;
         Some(hook)
     }

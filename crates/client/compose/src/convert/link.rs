@@ -18,14 +18,25 @@ impl<'a> Converter<'a> {
     /// Adds the services that `service` uses to its dependencies.
     pub fn add_implied_dependencies(&self, service: &View<'a>, spec: &mut ServiceSpec) {
         // Invalid values are reported by `link_services`.
-        let items = |key: &str| service.get(key).and_then(|v| v.items().ok()).unwrap_or_default();
-        let links = items("links").into_iter().filter_map(|item| self.parse_link(&item).ok());
-        let sources = items("volumes_from").into_iter();
-        let sources = sources.filter_map(|item| self.parse_volumes_from(&item).ok());
-        let keys = links.map(|(key, _)| key).chain(sources.map(|(key, _)| key));
-        let mut names: Vec<String> = keys.map(|key| service_name(self.stack, key)).collect();
-        let access = spec.container().and_then(|container| container.host_access.as_ref());
-        names.extend(access.iter().flat_map(|access| access.joined_services()).map(str::to_owned));
+        let mut names = Vec::new();
+        for item in service.parse_or_default("links", View::items).unwrap_or_default() {
+            if let Ok((key, _)) = self.parse_link(&item) {
+                names.push(service_name(self.stack, key));
+            }
+        }
+        for item in service.parse_or_default("volumes_from", View::items).unwrap_or_default() {
+            if let Ok((key, _)) = self.parse_volumes_from(&item) {
+                names.push(service_name(self.stack, key));
+            }
+        }
+        if let Some(access) = spec.container().and_then(|container| container.host_access.as_ref())
+        {
+            for name in access.joined_services() {
+                names.push(name.to_owned());
+            }
+        }
+
+        // An explicit `depends_on` entry keeps its condition.
         for service in names {
             if service != spec.name() && spec.depends_on.iter().all(|d| d.service != service) {
                 spec.depends_on.push(Dependency {
@@ -45,19 +56,21 @@ impl<'a> Converter<'a> {
             let Some(view) = self.top_level_object("services", &services[index].key) else {
                 continue;
             };
+
             share_ipc(services, index, &indices);
+
             for item in self.report.list_items(&view, "links") {
                 self.report.ok_or_record(item.str());
-                let result =
-                    self.apply_link(&item, (&mut *services, index), (&indices, &mut names));
+                let result = self.apply_link(&item, services, index, &indices, &mut names);
                 // Docker Swarm ignores links, so its files can contain invalid ones.
                 if let Err(error) = result {
                     let message = format!("ignored: {}", error.message);
                     self.report.warn(&item.node.position, &item.path, message);
                 }
             }
+
             for item in self.report.list_items(&view, "volumes_from") {
-                let result = self.apply_volumes_from(&item, (&mut *services, index), &indices);
+                let result = self.apply_volumes_from(&item, services, index, &indices);
                 self.report.ok_or_record(result);
             }
         }
@@ -82,23 +95,31 @@ impl<'a> Converter<'a> {
     fn apply_link(
         &self,
         item: &View<'a>,
-        (services, index): (&mut [StackService], usize),
-        (indices, names): (&Indices, &mut Indices),
+        services: &mut [StackService],
+        index: usize,
+        indices: &Indices,
+        names: &mut Indices,
     ) -> Result<(), Diagnostic> {
         let (key, alias) = self.parse_link(item)?;
         let Some(&linked) = indices.get(&service_name(self.stack, key)) else { return Ok(()) };
+
+        // The alias resolves on the whole network, so it cannot name two services.
         let owner = *names.entry(alias.to_owned()).or_insert(linked);
         if owner != linked {
             let owner = &services[owner].key;
             return Err(item.error(format!("the name {alias} already refers to service {owner}")));
         }
-        let own = services[index].spec.networks().to_vec();
-        let mut networks =
+
+        let own_networks = services[index].spec.networks().to_vec();
+        let mut linked_networks =
             services[linked].spec.task.iter_mut().flat_map(|task| &mut task.networks);
-        // The predefined networks have no aliases.
-        let shared =
-            networks.find(|n| !n.aliases.is_empty() && own.iter().any(|o| o.target == n.target));
+        let shared = linked_networks.find(|network| {
+            // The predefined networks have no aliases.
+            !network.aliases.is_empty()
+                && own_networks.iter().any(|own| own.target == network.target)
+        });
         let shared = shared.ok_or_else(|| item.error("the services have no network in common"))?;
+
         if shared.aliases.iter().all(|name| name != alias) {
             shared.aliases.push(alias.to_owned());
         }
@@ -109,7 +130,8 @@ impl<'a> Converter<'a> {
     fn apply_volumes_from(
         &self,
         item: &View<'a>,
-        (services, index): (&mut [StackService], usize),
+        services: &mut [StackService],
+        index: usize,
         indices: &Indices,
     ) -> Result<(), Diagnostic> {
         let (key, read_only) = self.parse_volumes_from(item)?;
@@ -117,7 +139,9 @@ impl<'a> Converter<'a> {
         let Some(source) = source.and_then(|i| services[*i].spec.container()) else {
             return Ok(());
         };
-        let (mut mounts, docker_socket) = (source.mounts.clone(), source.docker_socket);
+
+        let docker_socket = source.docker_socket;
+        let mut mounts = source.mounts.clone();
         mounts.retain(|mount| matches!(mount.r#type(), Type::Volume | Type::Bind));
         if mounts.is_empty() || mounts.iter().any(|mount| mount.source.is_empty()) {
             return Err(item.error(format!(
@@ -125,6 +149,7 @@ impl<'a> Converter<'a> {
                  volumes in service {key}"
             )));
         }
+
         let container = container_mut(&mut services[index]);
         for mut mount in mounts {
             mount.read_only |= read_only;
@@ -133,6 +158,7 @@ impl<'a> Converter<'a> {
             }
         }
         container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
+
         // A copied socket mount must not grant more access than the original.
         if container.docker_socket() == DockerSocket::Default {
             container.docker_socket = docker_socket;
@@ -155,8 +181,13 @@ fn dns_names(services: &[StackService]) -> Indices {
 fn share_ipc(services: &mut [StackService], index: usize, indices: &Indices) {
     let access = services[index].spec.container().and_then(|c| c.host_access.as_ref());
     let Some(&owner) = access.and_then(|access| indices.get(&access.ipc_service)) else { return };
+
     let container = container_mut(&mut services[owner]);
-    if container.host_access.as_ref().is_none_or(|a| !a.ipc && a.ipc_service.is_empty()) {
+    let owns_namespace = container
+        .host_access
+        .as_ref()
+        .is_none_or(|access| !access.ipc && access.ipc_service.is_empty());
+    if owns_namespace {
         container.set_ipc_mode(IpcMode::Shareable);
     }
 }

@@ -32,18 +32,26 @@ impl<'a> Converter<'a> {
             }
             mounts.extend(self.report.ok_or_record(mount));
         }
+
         for item in self.report.list_items(service, "tmpfs") {
             mounts.extend(self.report.ok_or_record(parse_tmpfs(&item)));
         }
+
         if self.report.parse_field(service, "use_api_socket", View::boolean) == Some(true)
             && !mounts.iter().any(docker_socket::is_socket_mount)
         {
             self.warn_docker_socket(service, service);
-            let [source, target] = [docker_socket::PATHS[0]; 2].map(str::to_owned);
-            mounts.push(Mount { r#type: Type::Bind.into(), source, target, ..Mount::default() });
+            let path = docker_socket::PATHS[0];
+            mounts.push(Mount {
+                r#type: Type::Bind.into(),
+                source: path.to_owned(),
+                target: path.to_owned(),
+                ..Mount::default()
+            });
         }
+
         let has_shm_mount = mounts.iter().any(|mount| mount.target == SHM_PATH);
-        if let Some(view) = service.get("shm_size").filter(|_| has_shm_mount) {
+        if has_shm_mount && let Some(view) = service.get("shm_size") {
             // Docker Swarm only supports the explicit mount, so many files specify both.
             let message = "ignored: the service already mounts /dev/shm";
             self.report.warn(&view.node.position, &view.path, message);
@@ -52,6 +60,7 @@ impl<'a> Converter<'a> {
             let r#type = Type::Tmpfs.into();
             mounts.push(Mount { r#type, target, tmpfs_size_bytes: size, ..Mount::default() });
         }
+
         mounts.sort_by(|a, b| a.target.cmp(&b.target));
         if let Some(pair) = mounts.windows(2).find(|pair| pair[0].target == pair[1].target) {
             let message = format!("duplicate mount target {}", pair[0].target);
@@ -81,11 +90,14 @@ impl<'a> Converter<'a> {
         node_loss: Option<&'static str>,
     ) -> Result<Mount, Diagnostic> {
         item.entries()?;
-        let source = item.get("source").map(|view| view.string()).transpose()?.unwrap_or_default();
-        let target = item.get("target").ok_or_else(|| item.error("target is required"))?;
+        let source = item.parse_or_default("source", View::string)?;
+        let target = item.required("target")?;
+
+        // The `--mount` parser validates the options. It receives placeholders for the paths.
         let fields = mount_fields(item, !source.is_empty())?;
         let mut mount = parse_csv(&fields.join(",")).map_err(|error| item.error(error))?;
         mount.target = parse_target(&target)?;
+
         let labels = item.get("volume").and_then(|volume| volume.get("labels"));
         match mount.r#type() {
             Type::Volume if source.is_empty() => {}
@@ -96,8 +108,10 @@ impl<'a> Converter<'a> {
             Type::Bind => {
                 mount.source = self.resolve_bind_source(item, &source)?;
                 template::check_value(&mount.source).map_err(|error| item.error(error))?;
-                let create = item.get("bind").and_then(|bind| bind.get("create_host_path"));
-                mount.bind_create_source = create.map_or(Ok(false), |view| view.boolean())?;
+                if let Some(bind) = item.get("bind") {
+                    mount.bind_create_source =
+                        bind.parse_or_default("create_host_path", View::boolean)?;
+                }
             }
             Type::Image => {
                 ImageRef::parse(&source).map_err(|error| item.error(error))?;
@@ -106,6 +120,7 @@ impl<'a> Converter<'a> {
             Type::Tmpfs if source.is_empty() => {}
             Type::Tmpfs => return Err(item.error("source is not supported for tmpfs mounts")),
         }
+
         if let Some(subpath) = item.get("volume").and_then(|volume| volume.get("subpath")) {
             mount.volume_subpath = subpath.string()?;
             check_options(&mount).map_err(|error| subpath.error(error))?;
@@ -117,6 +132,7 @@ impl<'a> Converter<'a> {
                 check_options(&mount).map_err(|error| subpath.error(error))?;
             }
         }
+
         if let Some(labels) = labels {
             mount.volume_labels.extend(labels.string_map()?);
         }
@@ -124,6 +140,7 @@ impl<'a> Converter<'a> {
     }
 
     fn resolve_bind_source(&self, item: &View<'a>, source: &str) -> Result<String, Diagnostic> {
+        // A Windows path, such as `C:\data`.
         if source.contains(":\\") || source.contains(":/") {
             return Err(item
                 .error(format!("invalid bind source \"{source}\": expected a path on the node")));
@@ -137,24 +154,26 @@ impl<'a> Converter<'a> {
         key: &str,
         mount: &mut Mount,
     ) -> Result<(), Diagnostic> {
-        let undefined = || {
-            item.error(format!(
+        let Some(volume) = self.top_level_object("volumes", key) else {
+            return Err(item.error(format!(
                 "undefined volume \"{key}\": declare it in the top-level volumes section"
-            ))
+            )));
         };
-        let volume = self.top_level_object("volumes", key).ok_or_else(undefined)?;
+
         // Errors in the volume definition are reported by `check_volumes`.
-        let text = |key: &str| volume.get(key).and_then(|view| view.string().ok());
-        let string_map = |key: &str| volume.get(key).and_then(|view| view.string_map().ok());
-        let external = volume.get("external").is_some_and(|view| view.boolean() == Ok(true));
-        if external {
-            mount.source = text("name").unwrap_or_else(|| key.to_owned());
+        let explicit_name = volume.parse_optional("name", View::string).unwrap_or_default();
+        if volume.parse_or_default("external", View::boolean) == Ok(true) {
+            mount.source = explicit_name.unwrap_or_else(|| key.to_owned());
             return Ok(());
         }
-        mount.source = super::scoped_name(self.stack, key, text("name").as_deref());
-        mount.volume_driver = text("driver").unwrap_or_default();
-        mount.volume_driver_opts = string_map("driver_opts").unwrap_or_default();
-        mount.volume_labels = string_map("labels").unwrap_or_default();
+
+        // The node that first mounts the volume creates it, so the mount carries the definition.
+        mount.source = super::scoped_name(self.stack, key, explicit_name.as_deref());
+        mount.volume_driver = volume.parse_or_default("driver", View::string).unwrap_or_default();
+        mount.volume_driver_opts =
+            volume.parse_or_default("driver_opts", View::string_map).unwrap_or_default();
+        mount.volume_labels =
+            volume.parse_or_default("labels", View::string_map).unwrap_or_default();
         mount.volume_labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
         Ok(())
     }
@@ -167,12 +186,14 @@ fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagno
         .ok_or_else(|| item.error("type is required: volume, bind, tmpfs or image"))?;
     let mut fields =
         vec![format!("target={PLACEHOLDER_PATH}"), csv_field("type", kind.str()?, &kind)?];
+
     if has_source {
         fields.push(format!("source={PLACEHOLDER_PATH}"));
     }
     if let Some(view) = item.get("read_only") {
         fields.push(format!("readonly={}", view.boolean()?));
     }
+
     if let Some(bind) = item.get("bind") {
         bind.entries()?;
         for key in ["propagation", "recursive"] {
@@ -181,11 +202,13 @@ fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagno
             }
         }
     }
+
     if let Some(volume) = item.get("volume") {
         volume.entries()?;
-        let nocopy = volume.get("nocopy").map(|view| view.boolean()).transpose()?;
-        fields.push(format!("volume-nocopy={}", nocopy.unwrap_or(false)));
+        let nocopy = volume.parse_or_default("nocopy", View::boolean)?;
+        fields.push(format!("volume-nocopy={nocopy}"));
     }
+
     if let Some(tmpfs) = item.get("tmpfs") {
         tmpfs.entries()?;
         if let Some(view) = tmpfs.get("size") {
@@ -198,6 +221,7 @@ fn mount_fields(item: &View<'_>, has_source: bool) -> Result<Vec<String>, Diagno
     Ok(fields)
 }
 
+/// Formats `key=value`. A comma in the value would start another field, so it is rejected.
 fn csv_field(key: &str, value: &str, view: &View<'_>) -> Result<String, Diagnostic> {
     if value.contains(',') {
         Err(view.error(format!("invalid value \"{value}\"")))
@@ -212,6 +236,7 @@ fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut fields = vec!["type=tmpfs".to_owned(), format!("target={PLACEHOLDER_PATH}")];
     let mut extra_options: Vec<String> = Vec::new();
+
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             None if option == "ro" => fields.push("readonly=true".into()),
@@ -230,6 +255,7 @@ fn parse_tmpfs(item: &View<'_>) -> Result<Mount, Diagnostic> {
             }
         }
     }
+
     let mount = parse_csv(&fields.join(",")).map_err(|error| item.error(error))?;
     if !target.starts_with('/') {
         return Err(item.error(format!("\"{text}\": the target must be an absolute path")));
@@ -242,6 +268,7 @@ fn parse_target(target: &View<'_>) -> Result<String, Diagnostic> {
     if text.starts_with('/') {
         return Ok(text.to_owned());
     }
+
     let is_drive = text.contains(":/");
     let hint = "; a single-letter name is interpreted as a Windows drive: use the long syntax";
     let hint = if is_drive { hint } else { "" };

@@ -22,6 +22,16 @@ enum Mode {
     Service(String),
 }
 
+impl Mode {
+    /// Returns the name of the joined service, or an empty string if there is none.
+    fn into_service(self) -> String {
+        match self {
+            Self::Service(name) => name,
+            _ => String::new(),
+        }
+    }
+}
+
 impl<'a> Converter<'a> {
     /// Sets the namespace modes of `container`.
     pub fn apply_namespaces(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
@@ -30,18 +40,25 @@ impl<'a> Converter<'a> {
         let ipc_modes = [("shareable", Mode::Private), ("none", Mode::None)];
         let ipc = self.namespace_mode(service, "ipc", &ipc_modes);
         let network_service = self.joined_network(service).unwrap_or_default();
+
         let report = &mut *self.report;
-        let mut is_host = |key| report.parse_field(service, key, parse_is_host).unwrap_or(false);
-        let (uts, cgroupns) = (is_host("uts"), is_host("cgroup"));
+        let uts = report.field_or_default(service, "uts", parse_is_host);
+        let cgroupns = report.field_or_default(service, "cgroup", parse_is_host);
         let cgroup_parent = report.parse_field(service, "cgroup_parent", View::string);
-        let names = ["hostname", "domainname"].into_iter().filter_map(|key| service.get(key));
-        for view in names.filter(|view| uts && view.str() != Ok("")) {
-            report.errors.push(view.error("conflicts with uts: host: remove one of them"));
+
+        // Both names belong to the UTS namespace, so setting them would rename the node.
+        for key in ["hostname", "domainname"] {
+            if uts
+                && let Some(view) = service.get(key)
+                && view.str() != Ok("")
+            {
+                report.errors.push(view.error("conflicts with uts: host: remove one of them"));
+            }
         }
+
         if ipc == Mode::None {
             container.set_ipc_mode(IpcMode::None);
         }
-        let joined = |mode| if let Mode::Service(name) = mode { name } else { String::new() };
         container.edit_host_access(|access| {
             *access = HostAccess {
                 uts,
@@ -50,8 +67,8 @@ impl<'a> Converter<'a> {
                 network_service,
                 pid: pid == Mode::Host,
                 ipc: ipc == Mode::Host,
-                pid_service: joined(pid),
-                ipc_service: joined(ipc),
+                pid_service: pid.into_service(),
+                ipc_service: ipc.into_service(),
                 ..std::mem::take(access)
             };
         });
@@ -60,37 +77,49 @@ impl<'a> Converter<'a> {
     /// Parses the mode `key`. `extra` lists the modes that only this kind of namespace has.
     fn namespace_mode(&mut self, service: &View<'a>, key: &str, extra: &[(&str, Mode)]) -> Mode {
         let Some(view) = service.get(key) else { return Mode::Private };
-        let mode = view.str().and_then(|text| match text {
-            "" | "private" => Ok(Mode::Private),
-            "host" => Ok(Mode::Host),
-            _ if is_service_reference(text) => {
-                let key = self.referenced_service(&view, text)?;
-                Ok(Mode::Service(service_name(self.stack, key)))
-            }
-            _ => {
-                let mode =
-                    extra.iter().find(|(name, _)| *name == text).map(|(_, mode)| mode.clone());
-                let names: String = extra.iter().flat_map(|(name, _)| [*name, ", "]).collect();
-                mode.ok_or_else(|| {
-                    view.error(format!(
-                        "must be one of host, private, {names}service:NAME, not \"{text}\""
-                    ))
-                })
-            }
-        });
+        let mode = self.parse_mode(&view, extra);
         self.report.ok_or_record(mode).unwrap_or_default()
+    }
+
+    fn parse_mode(&self, view: &View<'a>, extra: &[(&str, Mode)]) -> Result<Mode, Diagnostic> {
+        let text = view.str()?;
+        match text {
+            "" | "private" => return Ok(Mode::Private),
+            "host" => return Ok(Mode::Host),
+            _ => {}
+        }
+        if is_service_reference(text) {
+            let key = self.referenced_service(view, text)?;
+            return Ok(Mode::Service(service_name(self.stack, key)));
+        }
+        if let Some((_, mode)) = extra.iter().find(|(name, _)| *name == text) {
+            return Ok(mode.clone());
+        }
+
+        let names: String = extra.iter().flat_map(|(name, _)| [*name, ", "]).collect();
+        Err(view
+            .error(format!("must be one of host, private, {names}service:NAME, not \"{text}\"")))
     }
 
     /// Returns the name of the service whose network namespace `service` joins.
     fn joined_network(&mut self, service: &View<'a>) -> Option<String> {
-        let view = service.get("network_mode").filter(|_| joins_network(service))?;
+        if !joins_network(service) {
+            return None;
+        }
+        let view = service.get("network_mode")?;
         let key = self.referenced_service(&view, view.str().ok()?);
         let key = self.report.ok_or_record(key)?;
-        let is_set = |view: &View<'_>| !view.items().is_ok_and(|items| items.is_empty());
-        for setting in NETWORK_KEYS.into_iter().filter_map(|key| service.get(key)).filter(is_set) {
-            let message = format!("conflicts with network_mode: move the key to service {key}");
-            self.report.errors.push(setting.error(message));
+
+        // Only the owner of a network namespace can configure it.
+        for name in NETWORK_KEYS {
+            let Some(setting) = service.get(name) else { continue };
+            let is_empty_list = setting.items().is_ok_and(|items| items.is_empty());
+            if !is_empty_list {
+                let message = format!("conflicts with network_mode: move the key to service {key}");
+                self.report.errors.push(setting.error(message));
+            }
         }
+
         Some(service_name(self.stack, key))
     }
 
@@ -103,6 +132,7 @@ impl<'a> Converter<'a> {
                 view.error(format!("service \"{key}\" is not defined in this stack"))
             });
         };
+
         let entry = self.service_keys.iter().find(|(_, name)| **name == Some(container));
         entry.map(|(key, _)| *key).ok_or_else(|| {
             view.error(format!(
@@ -115,9 +145,10 @@ impl<'a> Converter<'a> {
 
 /// Returns whether the service uses the network namespace of another service. `networks` takes precedence.
 pub(super) fn joins_network(service: &View<'_>) -> bool {
-    let has_networks = |view: View<'_>| view.entries().is_ok_and(|entries| !entries.is_empty());
-    service.get("network_mode").is_some_and(|view| view.str().is_ok_and(is_service_reference))
-        && !service.get("networks").is_some_and(has_networks)
+    let names_service =
+        service.get("network_mode").is_some_and(|view| view.str().is_ok_and(is_service_reference));
+    let networks = service.parse_or_default("networks", View::entries).unwrap_or_default();
+    names_service && networks.is_empty()
 }
 
 pub(super) fn is_service_reference(mode: &str) -> bool {

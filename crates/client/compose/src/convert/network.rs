@@ -27,9 +27,12 @@ impl<'a> Converter<'a> {
                 networks.push(network);
             }
         }
+
+        // The default network is implicit unless the loop above found a definition.
         if self.used_networks.remove(DEFAULT_NETWORK) {
             networks.push(self.default_network());
         }
+
         networks.sort_by(|a, b| a.key.cmp(&b.key));
         networks
     }
@@ -59,41 +62,49 @@ impl<'a> Converter<'a> {
             ["driver", "driver_opts", "ipam", "internal", "attachable", "enable_ipv6", "labels"];
         let meta = self.object_meta(entry, view, &creation_only_keys, ExternalConflict::Ignore);
         self.check_name(entry, view, &meta, name::validate_network);
+
         if !meta.external && name::is_predefined_network(&meta.name) {
             let name = &meta.name;
             let message = format!("network \"{name}\" is predefined: set external: true");
             self.report_error(entry, view, message);
         }
+
         if meta.external {
             let annotations = Some(meta.annotations());
             let spec = NetworkSpec { annotations, ..NetworkSpec::default() };
             return StackNetwork { key: entry.key.clone(), name: meta.name, external: true, spec };
         }
+
         let report = &mut *self.report;
         let driver = report.parse_field(view, "driver", network_driver).unwrap_or(Driver::Overlay);
-        if let Some(driver) = view.get("driver").filter(|v| v.str() == Ok(Driver::Bridge.name())) {
+        if let Some(driver) =
+            view.get("driver").filter(|value| value.str() == Ok(Driver::Bridge.name()))
+        {
             let message = "treated as overlay so that services can communicate across nodes";
             report.warn(&driver.node.position, &driver.path, message);
         }
-        report.parse_field(view, "enable_ipv4", |v| v.require_boolean(true));
-        let mut options =
-            report.parse_field(view, "driver_opts", driver_options).unwrap_or_default();
+
+        report.parse_field(view, "enable_ipv4", |value| value.require_boolean(true));
+        let mut options = report.field_or_default(view, "driver_opts", driver_options);
         // The managers validate the options of other drivers.
-        if let Some(view) = view.get("driver_opts").filter(|_| driver == Driver::Overlay) {
+        if driver == Driver::Overlay
+            && let Some(view) = view.get("driver_opts")
+        {
             for key in options.keys().filter(|key| !OVERLAY_OPTIONS.contains(&key.as_str())) {
                 let message = format!("{key} is ignored: expected encrypted or mtu");
                 report.warn(&view.node.position, &view.path, message);
             }
             options.retain(|key, _| OVERLAY_OPTIONS.contains(&key.as_str()));
         }
+
         let spec = NetworkSpec {
             annotations: Some(meta.annotations()),
             driver: driver.name().to_owned(),
             driver_opts: options,
-            internal: report.parse_field(view, "internal", View::boolean).unwrap_or(false),
-            attachable: report.parse_field(view, "attachable", View::boolean).unwrap_or(false),
+            internal: report.field_or_default(view, "internal", View::boolean),
+            attachable: report.field_or_default(view, "attachable", View::boolean),
             ingress: false,
-            ipv6: report.parse_field(view, "enable_ipv6", View::boolean).unwrap_or(false),
+            ipv6: report.field_or_default(view, "enable_ipv6", View::boolean),
             ipam: self.ipam(view),
             ..NetworkSpec::default()
         };
@@ -103,20 +114,15 @@ impl<'a> Converter<'a> {
     fn ipam(&mut self, network: &View<'a>) -> Vec<IpamConfig> {
         let Some(view) = network.get("ipam") else { return Vec::new() };
         self.report.ok_or_record(view.entries());
-        self.report.parse_field(&view, "driver", |v| v.choice(&[("default", ())]));
+        self.report.parse_field(&view, "driver", |value| value.choice(&[("default", ())]));
         let mut configs = Vec::new();
         for item in self.report.list_items(&view, "config") {
             self.report.ok_or_record(item.entries());
-            let mut text =
-                |key| self.report.parse_field(&item, key, View::string).unwrap_or_default();
             configs.push(IpamConfig {
-                subnet: text("subnet"),
-                ip_range: text("ip_range"),
-                gateway: text("gateway"),
-                reserved: self
-                    .report
-                    .parse_field(&item, "aux_addresses", View::string_map)
-                    .unwrap_or_default(),
+                subnet: self.report.field_or_default(&item, "subnet", View::string),
+                ip_range: self.report.field_or_default(&item, "ip_range", View::string),
+                gateway: self.report.field_or_default(&item, "gateway", View::string),
+                reserved: self.report.field_or_default(&item, "aux_addresses", View::string_map),
             });
         }
         configs
@@ -139,6 +145,7 @@ impl<'a> Converter<'a> {
             let creation_only_keys = ["driver", "driver_opts", "labels"];
             let meta =
                 self.object_meta(entry, &view, &creation_only_keys, ExternalConflict::Reject);
+
             // The node expands template placeholders in the name for each task.
             match template::mask_placeholders(&meta.name) {
                 Ok(masked) => {
@@ -148,8 +155,8 @@ impl<'a> Converter<'a> {
                 }
                 Err(error) => self.report_error(entry, &view, error),
             }
-            let driver = self.report.parse_field(&view, "driver", |v| v.str().map(str::to_owned));
-            let driver = driver.unwrap_or_default();
+
+            let driver = self.report.field_or_default(&view, "driver", View::string);
             self.report.parse_field(&view, "driver_opts", |v| check_volume_options(&driver, v));
         }
     }

@@ -29,11 +29,13 @@ impl<'a> Converter<'a> {
                     "\"overlay\" is treated as ingress",
                 );
             }
+
             for port in self.report.ok_or_record(parse_port(&item)).unwrap_or_default() {
                 self.check_conflict(service, &item, &port);
                 ports.push(port);
             }
         }
+
         ports.sort_by_key(|port| (port.target, port.published, port.protocol, port.mode));
         ports
     }
@@ -43,6 +45,7 @@ impl<'a> Converter<'a> {
         if port.published == 0 {
             return;
         }
+
         let position = &item.node.position;
         let same_number = self.published_ports.entry((port.published, port.protocol)).or_default();
         let conflict = same_number.iter().find(|other| {
@@ -53,27 +56,34 @@ impl<'a> Converter<'a> {
             };
             conflicts(&other.port, port)
         });
+
         // A range expands to many ports; report only its first conflict.
-        let already_reported = || {
-            self.report.errors.last().is_some_and(|last| last.position.as_ref() == Some(position))
-        };
+        let already_reported =
+            self.report.errors.last().is_some_and(|last| last.position.as_ref() == Some(position));
         if let Some(other) = conflict
-            && !already_reported()
+            && !already_reported
         {
-            let (number, protocol) = (port.published, port::protocol_name(port.protocol()));
+            let number = port.published;
+            let protocol = port::protocol_name(port.protocol());
             self.report.errors.push(item.error(format!(
                 "port {number}/{protocol} is already published by {} ({}): choose a different port",
                 other.service_path, other.position
             )));
         }
-        let (service_path, position, port) = (service.path.clone(), position.clone(), port.clone());
-        same_number.push(PublishedPort { service_path, position, port });
+
+        same_number.push(PublishedPort {
+            service_path: service.path.clone(),
+            position: position.clone(),
+            port: port.clone(),
+        });
     }
 }
 
 /// Parses a long-syntax port. A published range yields one entry per port number.
 fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     item.entries()?;
+
+    // Translate the map to the long syntax of `--publish`, whose parser validates the values.
     let mut fields = Vec::new();
     for key in ["target", "published", "protocol", "mode", "host_ip", "x-proxy"] {
         let Some(view) = item.get(key) else { continue };
@@ -90,9 +100,11 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
         }
         fields.push(format!("{}={value}", key.trim_start_matches("x-")));
     }
+
     if item.get("target").is_none() {
         return Err(item.error("target is required"));
     }
+
     // Docker accepts target port 0 in a stack file, but not in the syntax of `--publish`.
     let zero_target = fields.iter_mut().find(|field| field.as_str() == "target=0");
     let has_zero_target = zero_target.is_some();
@@ -103,7 +115,8 @@ fn parse_port(item: &View<'_>) -> Result<Vec<PortConfig>, Diagnostic> {
     if has_zero_target {
         port.target = 0;
     }
-    port.name = item.get("name").map(|name| name.string()).transpose()?.unwrap_or_default();
+
+    port.name = item.parse_or_default("name", View::string)?;
     let range = item.get("published").filter(|view| view.str().is_ok_and(|s| s.contains('-')));
     let Some(range) = range else { return Ok(vec![port]) };
     let numbers = range.parse_with(port::parse_published)?;

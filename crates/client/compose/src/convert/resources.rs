@@ -24,6 +24,8 @@ impl<'a> Converter<'a> {
     ) -> Option<ResourceRequirements> {
         let mut resources = self.deploy_resources(deploy);
         let report = &mut *self.report;
+
+        // An invalid period is reported with the cgroup options.
         let period = service.get("cpu_period").and_then(|view| parse_micros(&view).ok());
         let quota = report.parse_field(service, "cpu_quota", parse_micros);
         let quota = quota.map(|quota| quota_to_nano_cpus(quota, period.unwrap_or(0)));
@@ -31,6 +33,8 @@ impl<'a> Converter<'a> {
         let memory = report.parse_field(service, "mem_limit", View::size);
         let reserved = report.parse_field(service, "mem_reservation", View::size);
         let pids = report.parse_field(service, "pids_limit", parse_pids);
+
+        // Each service-level key, its value, the setting that it must agree with, and its field.
         let values: [(&str, Option<i64>, &str, Field); 5] = [
             ("cpus", cpus, "deploy.resources.limits.cpus", |r| &mut limits(r).nano_cpus),
             ("cpu_quota", quota, "the CPU limit", |r| &mut limits(r).nano_cpus),
@@ -42,16 +46,16 @@ impl<'a> Converter<'a> {
                 &mut r.reservations.get_or_insert_default().memory_bytes
             }),
         ];
+
         for (key, value, other, field) in values {
-            let Some((value, view)) = value.filter(|value| *value != 0).zip(service.get(key))
-            else {
-                continue;
-            };
+            let Some(view) = service.get(key) else { continue };
+            // As in Docker, 0 means that the value is not set.
+            let Some(value) = value.filter(|value| *value != 0) else { continue };
+
             let previous = std::mem::replace(field(resources.get_or_insert_default()), value);
             if previous != 0 && previous != value {
-                report
-                    .errors
-                    .push(view.error(format!("conflicts with {other}: remove one of them")));
+                let message = format!("conflicts with {other}: remove one of them");
+                report.errors.push(view.error(message));
             }
         }
         resources
@@ -73,9 +77,9 @@ impl<'a> Converter<'a> {
         self.report.ok_or_record(view.entries())?;
         let report = &mut *self.report;
         Some(Resources {
-            nano_cpus: report.parse_field(&view, "cpus", parse_cpus).unwrap_or_default(),
-            memory_bytes: report.parse_field(&view, "memory", View::size).unwrap_or_default(),
-            pids: report.parse_field(&view, "pids", parse_pids).unwrap_or_default(),
+            nano_cpus: report.field_or_default(&view, "cpus", parse_cpus),
+            memory_bytes: report.field_or_default(&view, "memory", View::size),
+            pids: report.field_or_default(&view, "pids", parse_pids),
             generic: Vec::new(),
         })
     }

@@ -23,28 +23,33 @@ impl<'a> Converter<'a> {
             (None, None) => return,
             (Some(view), None) | (None, Some(view)) => view,
             (Some(view), Some(_)) => {
-                return self
-                    .report
-                    .errors
-                    .push(view.error("also set in deploy: remove one of them"));
+                self.report.errors.push(view.error("also set in deploy: remove one of them"));
+                return;
             }
         };
+
         for item in self.report.ok_or_record(one_or_more(&view)).unwrap_or_default() {
             let route = self.route(&item);
             spec.routes.extend(self.report.ok_or_record(route));
         }
+
         if let Err(error) = route::canonicalize_all(&mut spec.routes) {
             self.report.errors.push(view.error(error));
         }
-        if let Some(reason) = route::unroutable_reason(spec).filter(|_| !spec.routes.is_empty()) {
+        if !spec.routes.is_empty()
+            && let Some(reason) = route::unroutable_reason(spec)
+        {
             self.report.errors.push(view.error(format!("cannot be used here: {reason}")));
         }
+
+        // A section without `order` was parsed with Docker's default, before the routes were known.
         let order = spec.default_update_order();
         let configs =
             [("update_config", &mut spec.update), ("rollback_config", &mut spec.rollback)];
         for (key, config) in configs {
-            if deploy.get(key).is_some_and(|config| config.get("order").is_none()) {
-                config.iter_mut().for_each(|config| config.set_order(order));
+            let omits_order = deploy.get(key).is_some_and(|section| section.get("order").is_none());
+            if omits_order && let Some(config) = config {
+                config.set_order(order);
             }
         }
     }
@@ -82,25 +87,10 @@ fn one_or_more<'a>(view: &View<'a>) -> Parsed<Vec<View<'a>>> {
     }
 }
 
-fn optional<'a, T>(
-    view: &View<'a>,
-    key: &str,
-    parse: impl FnOnce(&View<'a>) -> Parsed<T>,
-) -> Parsed<Option<T>> {
-    view.get(key).map(|value| parse(&value)).transpose()
-}
-
-fn or_default<'a, T: Default>(
-    view: &View<'a>,
-    key: &str,
-    parse: impl FnOnce(&View<'a>) -> Parsed<T>,
-) -> Parsed<T> {
-    optional(view, key, parse).map(Option::unwrap_or_default)
-}
-
+/// Returns the value for `key`. Fails if `view` is not a map or does not have the key.
 fn required<'a>(view: &View<'a>, key: &str) -> Parsed<View<'a>> {
     view.entries()?;
-    view.get(key).ok_or_else(|| view.error(format!("{key} is required")))
+    view.required(key)
 }
 
 fn strings(view: &View<'_>) -> Parsed<Vec<String>> {
@@ -117,19 +107,20 @@ fn parse_map(view: &View<'_>) -> Parsed<HttpRoute> {
     if host.str()?.is_empty() {
         return Err(host.error("must not be empty: use \"*\" to match every host"));
     }
-    let path_match = or_default(view, "path_match", |v| v.choice(&PATH_MATCHES))?;
+
+    let path_match = view.parse_or_default("path_match", |value| value.choice(&PATH_MATCHES))?;
     let parse_path = |v: &View<'_>| v.parse_with(|text| route::canonical_path(text, path_match));
     Ok(HttpRoute {
         host: host.parse_with(route::canonical_host)?,
-        path: or_default(view, "path", parse_path)?,
+        path: view.parse_or_default("path", parse_path)?,
         path_match: path_match.into(),
-        headers: or_default(view, "headers", View::string_map)?,
-        port: or_default(view, "port", |v| v.integer_in(1..=65535_u32))?,
-        protocol: or_default(view, "protocol", |v| v.choice(&PROTOCOLS))?.into(),
-        scheme: or_default(view, "scheme", |v| v.choice(&SCHEMES))?.into(),
-        certificate: optional(view, "certificate", parse_certificate)?,
+        headers: view.parse_or_default("headers", View::string_map)?,
+        port: view.parse_or_default("port", |value| value.integer_in(1..=65535_u32))?,
+        protocol: view.parse_or_default("protocol", |value| value.choice(&PROTOCOLS))?.into(),
+        scheme: view.parse_or_default("scheme", |value| value.choice(&SCHEMES))?.into(),
+        certificate: view.parse_optional("certificate", parse_certificate)?,
         middleware: Some(parse_middleware(view)?),
-        priority: or_default(view, "priority", View::integer::<i32>)?,
+        priority: view.parse_or_default("priority", View::integer::<i32>)?,
     })
 }
 
@@ -143,7 +134,7 @@ fn parse_certificate(view: &View<'_>) -> Parsed<RouteCertificate> {
     }
     Ok(RouteCertificate {
         secret: required(view, "secret")?.string()?,
-        key_secret: or_default(view, "key_secret", View::string)?,
+        key_secret: view.parse_or_default("key_secret", View::string)?,
         ..RouteCertificate::default()
     })
 }
@@ -155,27 +146,24 @@ fn parse_middleware(view: &View<'_>) -> Parsed<HttpMiddleware> {
             return Err(value.error("must not be empty: remove the key to allow all clients"));
         }
     }
-    let redirects = |list: &View<'_>| -> Parsed<Vec<HttpRedirect>> {
-        one_or_more(list)?.iter().map(parse_redirect).collect()
-    };
+
     Ok(HttpMiddleware {
-        allow: optional(view, "allow", parse_allow)?.unwrap_or_default(),
-        rate_limit: optional(view, "rate_limit", parse_rate_limit)?,
-        maintenance: optional(view, "maintenance", parse_maintenance)?.flatten(),
-        redirects: or_default(view, "redirects", redirects)?,
-        basic_auth: optional(view, "basic_auth", parse_basic_auth)?,
-        forward_auth: optional(view, "forward_auth", parse_forward_auth)?,
-        strip_prefixes: or_default(view, "strip_prefix", strings)?,
-        add_prefix: or_default(view, "add_prefix", View::string)?,
-        request_headers: or_default(view, "request_headers", View::string_map)?,
-        response_headers: or_default(view, "response_headers", View::string_map)?,
-        compress: or_default(view, "compress", View::boolean)?,
-        max_body_bytes: or_default(view, "max_body", View::size)?.unsigned_abs(),
-        response_timeout: optional(view, "response_timeout", View::duration)?,
-        idle_timeout: optional(view, "idle_timeout", View::duration)?,
-        sticky_cookie: or_default(view, "sticky_cookie", |v| {
-            v.parse_with(route::parse_cookie_name)
-        })?,
+        allow: view.parse_or_default("allow", parse_allow)?,
+        rate_limit: view.parse_optional("rate_limit", parse_rate_limit)?,
+        maintenance: view.parse_optional("maintenance", parse_maintenance)?.flatten(),
+        redirects: view.parse_or_default("redirects", parse_redirects)?,
+        basic_auth: view.parse_optional("basic_auth", parse_basic_auth)?,
+        forward_auth: view.parse_optional("forward_auth", parse_forward_auth)?,
+        strip_prefixes: view.parse_or_default("strip_prefix", strings)?,
+        add_prefix: view.parse_or_default("add_prefix", View::string)?,
+        request_headers: view.parse_or_default("request_headers", View::string_map)?,
+        response_headers: view.parse_or_default("response_headers", View::string_map)?,
+        compress: view.parse_or_default("compress", View::boolean)?,
+        max_body_bytes: view.parse_or_default("max_body", View::size)?.unsigned_abs(),
+        response_timeout: view.parse_optional("response_timeout", View::duration)?,
+        idle_timeout: view.parse_optional("idle_timeout", View::duration)?,
+        sticky_cookie: view
+            .parse_or_default("sticky_cookie", |v| v.parse_with(route::parse_cookie_name))?,
         disabled_reason: String::new(),
     })
 }
@@ -192,7 +180,7 @@ fn parse_allow(view: &View<'_>) -> Parsed<Vec<String>> {
 fn parse_rate_limit(view: &View<'_>) -> Parsed<HttpRateLimit> {
     let rate = if is_scalar(view) { view.clone() } else { required(view, "rate")? };
     let (requests, period) = rate.parse_with(route::parse_rate)?;
-    let burst = or_default(view, "burst", View::integer::<u32>)?;
+    let burst = view.parse_or_default("burst", View::integer::<u32>)?;
     Ok(HttpRateLimit { requests, period: Some(period), burst })
 }
 
@@ -202,29 +190,33 @@ fn parse_maintenance(view: &View<'_>) -> Parsed<Option<HttpMaintenance>> {
         return Ok(view.boolean()?.then(HttpMaintenance::default));
     }
     view.entries()?;
-    let page = or_default(view, "page", View::string)?;
-    let is_enabled = optional(view, "enabled", View::boolean)?.unwrap_or(true);
+    let page = view.parse_or_default("page", View::string)?;
+    let is_enabled = view.parse_optional("enabled", View::boolean)?.unwrap_or(true);
     Ok(is_enabled.then_some(HttpMaintenance { page }))
+}
+
+fn parse_redirects(view: &View<'_>) -> Parsed<Vec<HttpRedirect>> {
+    one_or_more(view)?.iter().map(parse_redirect).collect()
 }
 
 /// Parses a location, or a map.
 fn parse_redirect(view: &View<'_>) -> Parsed<HttpRedirect> {
     let location = if is_scalar(view) { view.clone() } else { required(view, "location")? };
     Ok(HttpRedirect {
-        pattern: or_default(view, "pattern", View::string)?,
+        pattern: view.parse_or_default("pattern", View::string)?,
         location: location.string()?,
-        permanent: or_default(view, "permanent", View::boolean)?,
+        permanent: view.parse_or_default("permanent", View::boolean)?,
     })
 }
 
 fn parse_basic_auth(view: &View<'_>) -> Parsed<HttpBasicAuth> {
     view.entries()?;
     Ok(HttpBasicAuth {
-        secret: or_default(view, "secret", View::string)?,
-        users: or_default(view, "users", strings)?,
-        realm: or_default(view, "realm", View::string)?,
-        remove_header: or_default(view, "remove_header", View::boolean)?,
-        user_header: or_default(view, "user_header", View::string)?,
+        secret: view.parse_or_default("secret", View::string)?,
+        users: view.parse_or_default("users", strings)?,
+        realm: view.parse_or_default("realm", View::string)?,
+        remove_header: view.parse_or_default("remove_header", View::boolean)?,
+        user_header: view.parse_or_default("user_header", View::string)?,
     })
 }
 
@@ -233,7 +225,7 @@ fn parse_forward_auth(view: &View<'_>) -> Parsed<HttpForwardAuth> {
     let address = if is_scalar(view) { view.clone() } else { required(view, "address")? };
     Ok(HttpForwardAuth {
         address: address.string()?,
-        response_headers: or_default(view, "response_headers", strings)?,
+        response_headers: view.parse_or_default("response_headers", strings)?,
         ..HttpForwardAuth::default()
     })
 }

@@ -24,15 +24,19 @@ impl<'a> Converter<'a> {
         let mut services: Vec<StackService> = Vec::new();
         self.must_complete_services = self.find_must_complete_services();
         let entries = self.report.map_entries(&self.root.clone(), "services");
+
+        // A service can refer to one that is defined later, so all keys are collected first.
         for (entry, view) in &entries {
             let container_name = view.get("container_name").and_then(|name| name.str().ok());
             self.service_keys.insert(&entry.key, container_name);
         }
+
         for (entry, view) in entries {
             if self.report.ok_or_record(view.entries()).is_some() {
                 services.push(self.convert_service(entry, &view));
             }
         }
+
         services.sort_by(|a, b| a.key.cmp(&b.key));
         let mut services = self.sort_by_dependencies(services);
         self.link_services(&mut services);
@@ -64,24 +68,27 @@ impl<'a> Converter<'a> {
         if let Err(error) = name::validate_service(&full_name) {
             self.report_error(entry, view, error);
         }
+
         let build = self.build_config(view);
         if view.get("image").is_none() && build.is_none() {
             self.report_error(entry, view, "no image specified: set the image key");
         }
+
         let deploy = view.get("deploy").unwrap_or_else(|| view.child("deploy", &EMPTY_SECTION));
         self.report.ok_or_record(deploy.entries());
         let mut task = self.task(entry, view, &deploy);
-        if let Some(container) =
-            task.container.as_mut().filter(|container| container.image.is_empty())
+        if let Some(container) = &mut task.container
+            && container.image.is_empty()
         {
             // Use the same default image name as `docker compose build`.
             container.image = format!("{}-{}", self.stack, entry.key).to_lowercase();
         }
-        let mut labels =
-            self.report.parse_field(&deploy, "labels", View::string_map).unwrap_or_default();
+
+        let mut labels = self.report.field_or_default(&deploy, "labels", View::string_map);
         let image = task.container.as_ref().map(|c| c.image.clone()).unwrap_or_default();
         labels.insert(IMAGE_LABEL.to_owned(), image);
         labels.insert(NAMESPACE_LABEL.to_owned(), self.stack.to_owned());
+
         let mode = self.service_mode(entry, view, &deploy);
         let is_job = matches!(mode, Mode::ReplicatedJob(_) | Mode::GlobalJob(_));
         let mut spec = ServiceSpec {
@@ -94,6 +101,8 @@ impl<'a> Converter<'a> {
             depends_on: self.dependencies(view),
             ..ServiceSpec::default()
         };
+
+        // Order matters: routes, auto-update and canary validate against the fields set so far.
         self.add_implied_dependencies(view, &mut spec);
         self.apply_extensions(&deploy, &mut spec);
         self.apply_routes(view, &deploy, &mut spec);
@@ -102,6 +111,7 @@ impl<'a> Converter<'a> {
         }
         self.apply_auto_update(view, &mut spec);
         self.apply_canary(&deploy, &mut spec);
+
         StackService { key: entry.key.clone(), spec, build }
     }
 
@@ -123,14 +133,17 @@ impl<'a> Converter<'a> {
     fn endpoint(&mut self, view: &View<'a>, deploy: &View<'a>) -> EndpointSpec {
         let mode = self.endpoint_mode(deploy);
         let mut ports = self.ports(view);
-        let network_mode = view.get("network_mode").filter(|_| view.get("networks").is_none());
-        if network_mode.is_some_and(|mode| mode.string().is_ok_and(|mode| mode == "host"))
-            && !ports.is_empty()
-        {
+
+        // `networks` takes precedence over `network_mode`.
+        let uses_host_network = view.get("networks").is_none()
+            && view.get("network_mode").is_some_and(|mode| mode.str() == Ok("host"));
+        if uses_host_network && !ports.is_empty() {
             let message = "published ports are discarded when using host network mode";
             self.report.warn(&view.node.position, &format!("{}.ports", view.path), message);
             ports.clear();
         }
+
+        // The routing mesh forwards to a virtual IP, which a dnsrr service does not have.
         let has_ingress_port = ports.iter().any(|port| port.mode() == PublishMode::Ingress);
         if mode == EndpointMode::Dnsrr && has_ingress_port {
             let message = "a port published with ingress mode can't be used with dnsrr mode: \
@@ -144,12 +157,10 @@ impl<'a> Converter<'a> {
         let view = service.get("logging")?;
         self.report.ok_or_record(view.entries())?;
         let driver = LogDriver {
-            name: self.report.parse_field(&view, "driver", View::string).unwrap_or_default(),
-            options: self
-                .report
-                .parse_field(&view, "options", View::string_map)
-                .unwrap_or_default(),
+            name: self.report.field_or_default(&view, "driver", View::string),
+            options: self.report.field_or_default(&view, "options", View::string_map),
         };
+
         if let Err(error) = log_driver::check(&driver) {
             self.report.errors.push(view.error(error));
         }

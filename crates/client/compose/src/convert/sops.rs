@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use swarm_api::env_secret::EnvSecretError;
 use swarm_api::{Annotations, EnvTarget, SecretReference, SecretSpec, SopsSource};
 use swarm_spec::sops;
 
@@ -26,12 +27,14 @@ impl<'a> Converter<'a> {
         let extract = self.report.parse_field(view, "x-sops-extract", View::string);
         let file = view.get("file").and_then(|file| file.str().ok());
         let is_detected = file.is_some() && sops::is_encrypted(data);
+
         if !explicit.unwrap_or(is_detected) {
             if let Some(key) = view.get("x-sops-extract") {
                 self.report.errors.push(key.error("requires a file that is encrypted with SOPS"));
             }
             return None;
         }
+
         let file_name = file.map(|file| self.display_name(&self.context.resolve_path(file)));
         let file_name = file_name.unwrap_or_else(|| "environment".to_owned());
         Some(SopsSource { file_name, extract: extract.unwrap_or_default() })
@@ -52,18 +55,27 @@ impl<'a> Converter<'a> {
         if !sops::is_encrypted(text.as_bytes()) {
             return Ok(None);
         }
+
         let file_name = self.display_name(&path);
         let targets =
             variables(&text).map_err(|error| view.error(format!("{file_name}:{error}")))?;
+
         let service = service.path.strip_prefix("services.").unwrap_or_default();
         let suffix = if index == 0 { ".env".to_owned() } else { format!(".env{}", index + 1) };
         let base = super::scoped_name(self.stack, service, None);
         let name = format!("{base:.MAX_BASE_NAME_LEN$}{suffix}");
-        let to_reference = |target: EnvTarget| {
-            let (variable, secret_name) = (target.name.clone(), name.clone());
-            (variable, SecretReference { secret_name, env: Some(target), ..Default::default() })
-        };
-        let references = targets.into_iter().map(to_reference).collect();
+
+        let mut references = BTreeMap::new();
+        for target in targets {
+            let variable = target.name.clone();
+            let reference = SecretReference {
+                secret_name: name.clone(),
+                env: Some(target),
+                ..Default::default()
+            };
+            references.insert(variable, reference);
+        }
+
         let labels = [(NAMESPACE_LABEL.to_owned(), self.stack.to_owned())].into();
         let spec = SecretSpec {
             annotations: Some(Annotations { name: name.clone(), labels }),
@@ -82,23 +94,35 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Returns the variables of an encrypted dotenv file. An error starts with the line number.
-fn variables(text: &str) -> Result<Vec<EnvTarget>, String> {
+/// A problem in an encrypted env file. The message starts with the line number.
+#[derive(Debug, thiserror::Error)]
+enum EncryptedEnvError {
+    #[error(
+        "1: an encrypted env file must have the dotenv format: use the extension .env, or run \
+         sops with --input-type dotenv --output-type dotenv"
+    )]
+    NotDotenv,
+    #[error("{line}: expected NAME=VALUE")]
+    MissingValue { line: usize },
+    #[error("{line}: {source}")]
+    InvalidName { line: usize, source: EnvSecretError },
+}
+
+/// Returns the variables of an encrypted dotenv file.
+fn variables(text: &str) -> Result<Vec<EnvTarget>, EncryptedEnvError> {
     if !text.lines().any(|line| line.starts_with(METADATA_PREFIX)) {
-        return Err(
-            "1: an encrypted env file must have the dotenv format: use the extension .env, \
-                    or run sops with --input-type dotenv --output-type dotenv"
-                .to_owned(),
-        );
+        return Err(EncryptedEnvError::NotDotenv);
     }
-    let is_variable = |line: &str| {
-        !line.is_empty() && !line.starts_with('#') && !line.starts_with(METADATA_PREFIX)
-    };
-    let to_target = |(index, line): (usize, &str)| {
-        let number = index + 1;
-        let (name, _) = line.split_once('=').ok_or(format!("{number}: expected NAME=VALUE"))?;
+
+    let mut targets = Vec::new();
+    for (line, entry) in (1..).zip(text.lines()) {
+        if entry.is_empty() || entry.starts_with('#') || entry.starts_with(METADATA_PREFIX) {
+            continue;
+        }
+        let (name, _) = entry.split_once('=').ok_or(EncryptedEnvError::MissingValue { line })?;
         let target = EnvTarget { name: name.to_owned(), from_dotenv: true };
-        target.check_name().map(|()| target).map_err(|error| format!("{number}: {error}"))
-    };
-    text.lines().enumerate().filter(|(_, line)| is_variable(line)).map(to_target).collect()
+        target.check_name().map_err(|source| EncryptedEnvError::InvalidName { line, source })?;
+        targets.push(target);
+    }
+    Ok(targets)
 }

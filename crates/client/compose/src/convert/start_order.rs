@@ -31,6 +31,7 @@ impl StartOrder {
                 }
             }
         }
+
         let ready = (0..services.len()).filter(|index| dependencies[*index].is_empty()).collect();
         Self { dependencies, dependents, ready, sorted: Vec::new() }
     }
@@ -43,15 +44,19 @@ impl StartOrder {
                 self.remove_dependency((from, to));
             }
         }
+
         // Every unsorted service has an unsorted dependency, so following them leads to a cycle.
         let mut from = self.dependencies.iter().position(|unsorted| !unsorted.is_empty())?;
-        let (mut path, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut path = Vec::new();
+        let mut positions = BTreeMap::new();
         while !positions.contains_key(&from) {
             positions.insert(from, path.len());
             let to = *self.dependencies[from].keys().next()?;
             path.push((from, to));
             from = to;
         }
+
+        // The edges before the first visit to `from` only lead to the cycle.
         Some(path.split_off(*positions.get(&from)?))
     }
 

@@ -35,12 +35,10 @@ impl<'a> Converter<'a> {
         let volumes = self.root.get("volumes").and_then(|section| section.entries().ok());
         for (entry, view) in volumes.unwrap_or_default() {
             let node_loss = self.node_loss(&view);
-            let parse = |backup: &View<'a>| {
-                check_is_managed(&view, node_loss).map_err(|message| backup.error(message))?;
+            let backup_labels = self.report.field_or_default(&view, BACKUP_KEY, |backup| {
+                check_is_managed(&view, node_loss).map_err(|error| backup.error(error))?;
                 parse_backup(backup)
-            };
-            let backup_labels = self.report.parse_field(&view, BACKUP_KEY, parse);
-            let backup_labels = backup_labels.unwrap_or_default();
+            });
             let policy = VolumePolicy { node_loss, backup_labels, has_writable_mount: false };
             self.volume_policies.insert(entry.key.clone(), policy);
         }
@@ -61,12 +59,16 @@ impl<'a> Converter<'a> {
     ) {
         let Some(policy) = self.volume_policies.get_mut(key) else { return };
         let labels = &mut mount.volume_labels;
+
         // The default must not disable backups, which require a managed volume.
         let has_own_policy =
             labels.contains_key(NODE_LOSS_LABEL) || !policy.backup_labels.is_empty();
-        if let Some(value) = policy.node_loss.or(default_node_loss.filter(|_| !has_own_policy)) {
+        let node_loss =
+            if has_own_policy { policy.node_loss } else { policy.node_loss.or(default_node_loss) };
+        if let Some(value) = node_loss {
             labels.insert(NODE_LOSS_LABEL.to_owned(), value.to_owned());
         }
+
         if !mount.read_only {
             labels.extend(policy.backup_labels.clone());
             policy.has_writable_mount = true;
@@ -76,8 +78,11 @@ impl<'a> Converter<'a> {
     /// Warns about backup policies that apply to no mount.
     pub fn warn_unused_backups(&mut self) {
         for (key, policy) in &self.volume_policies {
-            let backup = self.top_level_object("volumes", key).and_then(|v| v.get(BACKUP_KEY));
-            if let Some(view) = backup.filter(|_| !policy.has_writable_mount) {
+            let backup =
+                self.top_level_object("volumes", key).and_then(|value| value.get(BACKUP_KEY));
+            if !policy.has_writable_mount
+                && let Some(view) = backup
+            {
                 let message = "ignored: no service of the stack writes to the volume";
                 self.report.warn(&view.node.position, &view.path, message);
             }
@@ -85,38 +90,51 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Fails if the definition prevents the volume from being managed.
-fn check_is_managed(volume: &View<'_>, node_loss: Option<&str>) -> Result<(), &'static str> {
-    let driver = volume.get("driver").and_then(|view| view.str().ok());
-    let options = volume.get("driver_opts").and_then(|view| view.entries().ok());
-    if node_loss == Some(RECREATE) {
-        Err("a volume with x-on-node-loss: recreate cannot be backed up: remove one of the keys")
-    } else if driver.is_some_and(|driver| !matches!(driver, "" | "local"))
-        || options.is_some_and(|options| !options.is_empty())
-    {
-        Err("only volumes with the local driver and without driver_opts can be backed up")
-    } else {
-        Ok(())
-    }
+/// The reason why a volume cannot have a backup policy.
+#[derive(Debug, thiserror::Error)]
+enum UnmanagedVolume {
+    #[error("a volume with x-on-node-loss: recreate cannot be backed up: remove one of the keys")]
+    Recreated,
+    #[error("only volumes with the local driver and without driver_opts can be backed up")]
+    NotLocal,
 }
 
-fn parse_backup<'a>(view: &View<'a>) -> Result<Labels, Diagnostic> {
+/// Fails if the definition prevents the volume from being managed.
+fn check_is_managed(volume: &View<'_>, node_loss: Option<&str>) -> Result<(), UnmanagedVolume> {
+    if node_loss == Some(RECREATE) {
+        return Err(UnmanagedVolume::Recreated);
+    }
+
+    // Invalid values are reported by `check_volumes`.
+    let driver = volume.parse_or_default("driver", View::str).unwrap_or_default();
+    let options = volume.parse_or_default("driver_opts", View::entries).unwrap_or_default();
+    if !matches!(driver, "" | "local") || !options.is_empty() {
+        return Err(UnmanagedVolume::NotLocal);
+    }
+    Ok(())
+}
+
+fn parse_backup(view: &View<'_>) -> Result<Labels, Diagnostic> {
     view.entries()?;
     let target = match (view.get("target"), view.get("to")) {
         (Some(_), Some(to)) => return Err(to.error("to is an alias of target: remove one of them")),
         (target, to) => target.or(to).ok_or_else(|| view.error("target is required"))?,
     };
+
     let mut labels = Labels::from([(policy::TARGET_LABEL.to_owned(), parse_target(&target)?)]);
-    let mut add = |key, label: &str, parse: fn(&View<'a>) -> Result<String, Diagnostic>| {
-        let value = view.get(key).as_ref().map(parse).transpose()?;
-        labels.extend(value.map(|value| (label.to_owned(), value)));
-        Ok::<(), Diagnostic>(())
-    };
-    add("schedule", policy::SCHEDULE_LABEL, parse_cron)?;
-    add("timezone", policy::TIMEZONE_LABEL, View::string)?;
-    add("keep", policy::KEEP_LABEL, parse_keep)?;
-    add("before", policy::BEFORE_LABEL, View::string)?;
-    add("verify", policy::VERIFY_LABEL, parse_verify)?;
+    let settings = [
+        (policy::SCHEDULE_LABEL, view.parse_optional("schedule", parse_cron)?),
+        (policy::TIMEZONE_LABEL, view.parse_optional("timezone", View::string)?),
+        (policy::KEEP_LABEL, view.parse_optional("keep", parse_keep)?),
+        (policy::BEFORE_LABEL, view.parse_optional("before", View::string)?),
+        (policy::VERIFY_LABEL, view.parse_optional("verify", parse_verify)?),
+    ];
+    for (label, value) in settings {
+        if let Some(value) = value {
+            labels.insert(label.to_owned(), value);
+        }
+    }
+
     policy::backup(&labels).map_err(|error| view.error(error))?;
     Ok(labels)
 }

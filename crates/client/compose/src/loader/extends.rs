@@ -22,9 +22,13 @@ struct ServiceTable {
 
 impl ServiceTable {
     fn new(file_name: Arc<str>, dir: &Path, services: Vec<Entry>) -> Self {
-        let defined = services.iter().enumerate();
-        let defined = defined.filter(|(_, entry)| entry.node.merge_mode != MergeMode::Reset);
-        let indices = defined.map(|(index, entry)| (entry.key.clone(), index)).collect();
+        let mut indices = HashMap::new();
+        for (index, entry) in services.iter().enumerate() {
+            // A service tagged `!reset` is a removal, not a definition that can be extended.
+            if entry.node.merge_mode != MergeMode::Reset {
+                indices.insert(entry.key.clone(), index);
+            }
+        }
         Self { file_name, dir: dir.to_owned(), services, indices }
     }
 }
@@ -55,11 +59,20 @@ impl Loader<'_> {
         else {
             return Ok(());
         };
+
         let count = services.len();
         let tables = vec![ServiceTable::new(file_name, scope.dir, std::mem::take(services))];
-        let (files, chain) = (HashMap::new(), Vec::new());
-        let mut resolver = Resolver { loader: self, env: scope.env, tables, files, chain };
-        (0..count).try_for_each(|index| resolver.resolve((0, index)))?;
+        let mut resolver = Resolver {
+            loader: self,
+            env: scope.env,
+            tables,
+            files: HashMap::new(),
+            chain: Vec::new(),
+        };
+        for index in 0..count {
+            resolver.resolve((0, index))?;
+        }
+
         *services = resolver.tables.swap_remove(0).services;
         Ok(())
     }
@@ -70,31 +83,40 @@ impl Resolver<'_, '_> {
         &mut self.tables[table].services[index]
     }
 
+    /// Merges the service `id` over its base. A second call does nothing, as `extends` is gone.
     fn resolve(&mut self, id: ServiceId) -> Result<(), ComposeErrors> {
         let service = self.service(id);
         let path = join_path(&join_path("services", &service.key), "extends");
         let Some(extends) = service.node.remove("extends").filter(|node| !node.is_null()) else {
             return Ok(());
         };
+
         let extends = View::new(&extends, path);
         let base_id = self.find_base(id.0, &extends)?;
+
+        // The base may extend another service, which has to be merged into it first.
         self.chain.push(id);
         self.check_chain(base_id, &extends)?;
         self.resolve(base_id)?;
         self.chain.pop();
+
+        // Each extending service copies its base, so a small file could otherwise exhaust memory.
         let base_bytes = self.service(base_id).node.memory_bytes();
         self.loader.state.charge(0, base_bytes, &extends)?;
         let mut base = self.service(base_id).node.clone();
         // The tags of the base service refer to its own earlier definitions.
         base.remove_tags();
+
         let service = &mut self.service(id).node;
-        let (merge_mode, position) = (service.merge_mode, service.position.clone());
+        let merge_mode = service.merge_mode;
+        let position = service.position.clone();
         let own = Node::new(std::mem::replace(&mut service.value, Value::Null), &position);
         merge::merge(&mut base, own, "services.*");
         *service = Node { value: base.value, position, merge_mode };
         Ok(())
     }
 
+    /// Fails if following `extends` to `next` closes a cycle or makes the chain too long.
     fn check_chain(&self, next: ServiceId, extends: &View<'_>) -> Result<(), Diagnostic> {
         if let Some(start) = self.chain.iter().position(|id| *id == next) {
             let describe = |&(table, index): &ServiceId| {
@@ -104,10 +126,11 @@ impl Resolver<'_, '_> {
             let names = self.chain[start..].iter().chain([&next]).map(describe);
             return Err(extends.error(cycle_message("extends", names)));
         }
-        match self.chain.len() > MAX_DEPTH {
-            true => Err(extends.error(depth_message("extends"))),
-            false => Ok(()),
+
+        if self.chain.len() > MAX_DEPTH {
+            return Err(extends.error(depth_message("extends")));
         }
+        Ok(())
     }
 
     /// Returns the service that `extends`, which is in the table `table`, refers to.
@@ -119,14 +142,21 @@ impl Resolver<'_, '_> {
             }
             _ => return Err(extends.type_error("a service name or a map").into()),
         };
+
         let table = match extends.get("file") {
             Some(reference) => self.load_file(table, &reference)?,
             None => table,
         };
-        let (key, ServiceTable { file_name, indices, services, .. }) =
-            (name.str()?, &self.tables[table]);
-        let undefined = || name.error(format!("service \"{key}\" is not defined in {file_name}"));
-        let index = *indices.get(key).ok_or_else(undefined)?;
+
+        let key = name.str()?;
+        let ServiceTable { file_name, indices, services, .. } = &self.tables[table];
+        let Some(&index) = indices.get(key) else {
+            return Err(name
+                .error(format!("service \"{key}\" is not defined in {file_name}"))
+                .into());
+        };
+
+        // The base must be a map.
         View::new(&services[index].node, join_path("services", key)).entries()?;
         Ok((table, index))
     }
@@ -137,19 +167,25 @@ impl Resolver<'_, '_> {
         if let Some(table) = self.files.get(&file) {
             return Ok(*table);
         }
+
         let parsed = self.loader.read_referenced(&file, reference)?;
         let dir = path::parent(&file);
+
         let mut merged: Option<Node> = None;
         for mut document in parsed.documents {
             // Only the extended services are used, and their keys are checked after merging.
             self.loader.prepare(&mut document, Scope { dir: &dir, env: self.env }, false)?;
-            merged.iter_mut().for_each(Node::remove_tags);
+            if let Some(earlier) = &mut merged {
+                earlier.remove_tags();
+            }
             merge::merge_document(&mut merged, document);
         }
+
         let services = match merged.and_then(|mut root| root.remove("services")) {
             Some(Node { value: Value::Map(services), .. }) => services,
             _ => Vec::new(),
         };
+
         self.files.insert(file, self.tables.len());
         self.tables.push(ServiceTable::new(parsed.name, &dir, services));
         Ok(self.tables.len() - 1)

@@ -42,14 +42,18 @@ impl Loader<'_> {
             Some(dir) => self.locate(&dir, outer.dir)?,
             None => path::parent(&self.locate(first, outer.dir)?),
         };
+
         let files = references.iter().map(|reference| self.read_included(reference, outer.dir));
         let files = files.collect::<Result<Vec<_>, _>>()?;
         let env = self.included_env(item, &dir, outer)?;
         let scope = Scope { dir: &dir, env: env.as_ref().unwrap_or(outer.env) };
+
         let mut project = self.load_project(files, scope)?;
         let added_bytes = resolve_paths::set_default_contexts(&mut project, &dir);
         self.state.charge(0, added_bytes, item)?;
-        if let Some(env) = env.as_ref().filter(|_| self.settings.interpolate) {
+        if self.settings.interpolate
+            && let Some(env) = &env
+        {
             self.bind_variables(&mut project, env, item)?;
         }
         Ok(project)
@@ -61,12 +65,15 @@ impl Loader<'_> {
         dir: &Path,
     ) -> Result<ParsedFile, Diagnostic> {
         let file = self.locate(reference, dir)?;
-        let (path, chain) = (self.resolve(&file), &self.include_chain);
+        let path = self.resolve(&file);
+
+        let chain = &self.include_chain;
         if let Some(start) = chain.iter().position(|(other, _)| *other == path) {
             let cycle = chain[start..].iter().chain([&chain[start]]);
             let names = cycle.map(|(_, name)| name.to_string());
             return Err(reference.error(cycle_message("include", names)));
         }
+
         // This also ends a cycle through symbolic links, in which every path is different.
         if chain.len() > MAX_DEPTH {
             return Err(reference.error(depth_message("include")));
@@ -87,9 +94,12 @@ impl Loader<'_> {
         for reference in &references {
             sources.push((self.locate(reference, outer.dir)?, reference));
         }
-        sources.extend(is_default.then(|| (dir.join(".env"), item)));
+        if is_default {
+            sources.push((dir.join(".env"), item));
+        }
         // The conventional way to disable `.env`, which must also work without access to the host.
         sources.retain(|(file, _)| file != Path::new("/dev/null"));
+
         let mut env: Option<Variables> = None;
         for (file, reference) in sources {
             let text = match self.settings.context.read_text(&self.resolve(&file)) {
@@ -97,6 +107,7 @@ impl Loader<'_> {
                 Err(error) if is_default && files::is_absent(&error) => continue,
                 Err(error) => return Err(self.read_error(&file, reference, &error)),
             };
+
             let env = env.get_or_insert_with(|| outer.env.clone());
             let name = self.display_path(&file);
             files::apply_dotenv(&name, &text, outer.env, env, self.report)?;
@@ -120,6 +131,7 @@ impl Loader<'_> {
                 entry.node = Node::quoted(value, &entry.position);
             }
         }
+
         for section in ["secrets", "configs"] {
             for object in project.children_mut(section) {
                 let Some(name) = object.node.get("environment") else { continue };
@@ -134,7 +146,8 @@ impl Loader<'_> {
 
 /// Returns the items of a list, or the value itself if it is not a list.
 fn one_or_many(view: Option<View<'_>>) -> Vec<View<'_>> {
-    view.map(|view| view.items().unwrap_or_else(|_| vec![view])).unwrap_or_default()
+    let Some(view) = view else { return Vec::new() };
+    view.items().unwrap_or_else(|_| vec![view])
 }
 
 /// Adds `objects` to a section of `document`. An object that `document` already has overrides the imported one.

@@ -17,6 +17,7 @@ pub fn normalize(
         let volume = parse_short(text).map_err(|error| item.error(error))?;
         for option in &volume.unknown_options {
             match option.as_str() {
+                // Consistency options of Docker Desktop; mounts are always consistent here.
                 "cached" | "delegated" | "consistent" => {}
                 "z" | "Z" => {
                     let message =
@@ -38,16 +39,16 @@ pub fn normalize(
 fn to_long_syntax(item: &Node, volume: &ShortVolume) -> Node {
     let position = &item.position;
     let kind = if volume.kind == Type::Bind { "bind" } else { "volume" };
-    let text = |text: &String| Node::quoted(text, position);
-    let propagation = volume.propagation.as_ref().map(text);
+    let propagation = volume.propagation.as_ref().map(|mode| Node::quoted(mode, position));
     let nocopy = volume.nocopy.then(|| Node::unquoted(true, position));
-    let source = (!volume.source.is_empty()).then(|| text(&volume.source));
+    let source = (!volume.source.is_empty()).then(|| Node::quoted(&volume.source, position));
+
     build_map(
         item,
         [
             ("type", Some(Node::quoted(kind, position))),
             ("source", source),
-            ("target", Some(text(&volume.target))),
+            ("target", Some(Node::quoted(&volume.target, position))),
             ("read_only", volume.read_only.then(|| Node::unquoted(true, position))),
             ("bind", propagation.map(|p| build_map(item, [("propagation", Some(p))]))),
             ("volume", nocopy.map(|n| build_map(item, [("nocopy", Some(n))]))),

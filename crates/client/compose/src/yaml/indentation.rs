@@ -8,6 +8,7 @@ pub fn find_invalid_indent(text: &str, line_number: usize) -> Option<usize> {
     // Column of the key that introduces the current block scalar.
     let mut block_scalar_column: Option<usize> = None;
     let mut previous_has_value = false;
+
     for (index, line) in text.lines().enumerate().take(line_number) {
         let content = line.trim_start_matches(' ');
         let column = line.len() - content.len();
@@ -15,14 +16,17 @@ pub fn find_invalid_indent(text: &str, line_number: usize) -> Option<usize> {
         if content.trim().is_empty() || content.starts_with('#') || in_block_scalar {
             continue;
         }
+
         let closes_block = open_columns.last().is_some_and(|last| *last > column);
         open_columns.retain(|start| *start <= column);
         if open_columns.last() != Some(&column) {
+            // A new column is valid only as the first child of a key that has no value yet.
             if index + 1 == line_number && (closes_block || previous_has_value) {
                 return Some(column + 1);
             }
             open_columns.push(column);
         }
+
         open_columns.extend(item_offsets(content).map(|offset| column + offset));
         block_scalar_column = starts_block_scalar(content).then_some(column);
         previous_has_value = has_value(content);
