@@ -79,52 +79,39 @@ fn prepare_swarmd() -> Result<Swarmd> {
 
 /// Runs the selected benchmark and prints the results.
 pub fn run(args: &[String]) -> Result<()> {
-    match args {
-        [] => comparison::run(args),
-        [flag, ..] if flag.starts_with("--") => comparison::run(args),
-        [command, names @ ..] if command == "store" => store::run(names),
-        [command, names @ ..] if command == "net" => net::run(names),
-        [command, names @ ..] if command == "http-proxy" => http_proxy::run(names),
-        [command, size @ ..] if command == "transfer" => transfer::run(size),
-        [command, tasks @ ..] if command == "scheduler" && tasks.len() < 2 => scheduler::run(tasks),
-        [command, sizes @ ..] if command == "fleet" && sizes.len() < 3 => fleet::run(sizes),
-        [command] if command == "volumes" => {
+    let Some((command, rest)) = args.split_first() else { return comparison::run(args) };
+    if command.starts_with("--") {
+        return comparison::run(args);
+    }
+
+    match (command.as_str(), rest) {
+        ("store", _) => store::run(rest),
+        ("net", _) => net::run(rest),
+        ("http-proxy", _) => http_proxy::run(rest),
+        ("transfer", _) => transfer::run(rest),
+        ("scheduler", [] | [_]) => scheduler::run(rest),
+        ("fleet", _) if rest.len() <= 2 => fleet::run(rest),
+        ("volumes", []) => {
             setup::tools::install(&["restic"])?;
             example::run_lab_example(command, Report::default())
         }
-        [command]
-            if matches!(
-                command.as_str(),
-                "dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui"
-            ) =>
-        {
+        ("dns" | "gitops" | "http-wake" | "logs" | "scan" | "web-ui", []) => {
             example::run_lab_example(command, Report::default())
         }
-        [command, updates @ ..] if command == "http-rolling" && updates.len() < 2 => {
-            rolling::run_routed(updates.first())
-        }
-        [command, versions @ ..] if command == "canary" && versions.len() < 2 => {
-            bench_canary(versions)
-        }
-        [command, seconds @ ..] if command == "flood" && seconds.len() < 2 => flood::run(seconds),
-        [command, dir @ ..] if command == "trust" && dir.len() < 2 => trust::run(dir.first()),
-        [command, sizes @ ..] if command == "cluster" && sizes.len() < 4 => cluster::run(sizes),
-        [command, rounds @ ..] if command == "failover" && rounds.len() < 2 => {
-            failover::run(rounds.first())
-        }
-        [command] if command == "node-add" => node_add::run(),
-        [command] if command == "api" => bench_api(),
-        [command] if command == "rolling" => rolling::run(None),
-        [command, updates] if command == "rolling" => rolling::run(Some(updates)),
-        [command, size @ ..] if command == "scale" => scale::run(size, &mut prepare_swarmd()?),
-        [command] if command == "containers" => bench_containers(None),
-        [command, flag, path] if command == "containers" && flag == "--peer" => {
-            bench_containers(Some(Path::new(path)))
-        }
-        [command] if command == "images" => bench_images(None),
-        [command, flag, path] if command == "images" && flag == "--peer" => {
-            bench_images(Some(Path::new(path)))
-        }
+        ("http-rolling", [] | [_]) => rolling::run_routed(rest.first()),
+        ("canary", [] | [_]) => bench_canary(rest),
+        ("flood", [] | [_]) => flood::run(rest),
+        ("trust", [] | [_]) => trust::run(rest.first()),
+        ("cluster", _) if rest.len() <= 3 => cluster::run(rest),
+        ("failover", [] | [_]) => failover::run(rest.first()),
+        ("node-add", []) => node_add::run(),
+        ("api", []) => bench_api(),
+        ("rolling", [] | [_]) => rolling::run(rest.first()),
+        ("scale", _) => scale::run(rest, &mut prepare_swarmd()?),
+        ("containers", []) => bench_containers(None),
+        ("containers", [flag, path]) if flag == "--peer" => bench_containers(Some(Path::new(path))),
+        ("images", []) => bench_images(None),
+        ("images", [flag, path]) if flag == "--peer" => bench_images(Some(Path::new(path))),
         _ => bail!("{USAGE}"),
     }
 }
@@ -149,8 +136,11 @@ fn bench_containers(peer_script: Option<&Path>) -> Result<()> {
 
 /// `bench images`: image builds, pushes and pulls, also compared with `buildah` and `skopeo`.
 fn bench_images(peer_script: Option<&Path>) -> Result<()> {
-    let (swarmd, dir, mut report) = (prepare_swarmd()?, images::WorkDir::new()?, Report::default());
+    let swarmd = prepare_swarmd()?;
+    let dir = images::WorkDir::new()?;
     let base = swarmd.image_archive.display().to_string();
+
+    let mut report = Report::default();
     for_each_system(swarmd, peer_script, |system| images::measure(system, &dir, &mut report))?;
     images::measure_daemonless(&base, &dir, &mut report)?;
     println!("\n{}", report.table());
@@ -168,6 +158,7 @@ fn for_each_system(
     if let Some(script) = peer_script {
         systems.push(Box::new(Docker::prepare(script)?));
     }
+
     for mut system in systems {
         system.up(1)?;
         measure(&*system)?;

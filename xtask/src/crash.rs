@@ -18,7 +18,9 @@ const SLED_TESTS: [&str; 2] = [
 
 /// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and snapshot.
 pub fn run(args: &[String]) -> Result<()> {
-    let (mut cycles, mut seed, mut use_sled) = (2000_u64, 1_u64, false);
+    let mut cycles = 2000_u64;
+    let mut seed = 1_u64;
+    let mut use_sled = false;
     for pair in args.chunks(2) {
         let [name, value] = pair else { bail!("{} requires a value\n\n{USAGE}", pair[0]) };
         let number = || value.parse().with_context(|| format!("{name} {value}: not a number"));

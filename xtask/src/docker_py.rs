@@ -39,27 +39,33 @@ pub fn run_on(bin_dir: Option<&Path>, areas: &[String]) -> Result<()> {
     if !setup::is_root()? {
         bail!("docker-py must be run as root to start a daemon in a new namespace");
     }
+
     setup::run(setup::Purpose::Test)?;
     let dir = workspace::metadata()?.target_dir.join("docker-py");
     let suite = Suite::prepare(&dir)?;
+
     let bin_dir = match bin_dir {
         Some(bin_dir) => PathBuf::from(bin_dir),
         None => Compiler::Rustc.build("--bins")?,
     };
+
     let daemon = Daemon::start(Lab::new(&bin_dir, LAB_NAME))?;
     images::create(&daemon.0, HOST)?;
     let socket = daemon.socket()?;
+
     let mut failed = Vec::new();
     for area in &areas {
         let start_time = Instant::now();
         let failures = suite.run(&area.name, &area.tests, &socket)?;
-        let (total, seconds) = (area.tests.len(), start_time.elapsed().as_secs());
+        let total = area.tests.len();
+        let seconds = start_time.elapsed().as_secs();
         println!("{}: {} of {total} passed in {seconds} s", area.name, total - failures.len());
         for failure in failures {
             println!("  {failure}");
             failed.push(failure);
         }
     }
+
     match failed.len() {
         0 => Ok(()),
         count => bail!("{count} required tests failed; see the logs in {}", dir.display()),

@@ -45,9 +45,8 @@ const INPUT_TIMEOUT_SECS: u32 = 10;
 const RSS_LIMIT_MB: u32 = 1024;
 /// Script that runs a target with an isolated network and a small tmpfs. This is needed because fuzzed registry
 /// responses can redirect to any host, and a tiny archive can expand to gigabytes.
-const SANDBOX_SCRIPT: &str = "ip link set lo up && mount -t tmpfs -o size=8m none . && cd \
- \"$PWD\" && \
-     exec \"$0\" \"$@\"";
+const SANDBOX_SCRIPT: &str =
+    r#"ip link set lo up && mount -t tmpfs -o size=8m none . && cd "$PWD" && exec "$0" "$@""#;
 
 /// The treatment of inputs that reach new code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +68,7 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         _ => bail!("usage: cargo xtask fuzz [TARGET|all] [SECONDS]"),
     };
+
     let available = targets()?;
     if name == "all" {
         return run_targets(&available, seconds, NewInputs::Save);
@@ -139,14 +139,17 @@ fn build(targets: &[String]) -> Result<PathBuf> {
 fn fuzz(target: &str, bin_dir: &Path, seconds: u32, new_inputs: NewInputs) -> Result<()> {
     let corpus = workspace::root().join(DIR).join("corpus").join(format!("{target}.tar.gz"));
     let scratch = ScratchDir::new(target)?;
-    let [inputs, minimized, work] =
-        ["inputs", "minimized", "work"].map(|name| scratch.0.join(name));
+    let inputs = scratch.0.join("inputs");
+    let minimized = scratch.0.join("minimized");
+    let work = scratch.0.join("work");
     for dir in [&inputs, &minimized, &work] {
         fs::create_dir_all(dir)?;
     }
+
     if corpus.exists() {
         process::run(Command::new("tar").arg("-xzf").arg(&corpus).arg("-C").arg(&inputs))?;
     }
+
     let artifact_prefix = bin_dir.join(format!("fault-{target}-"));
     let fuzzer = || {
         let mut command = Command::new("unshare");
@@ -160,6 +163,7 @@ fn fuzz(target: &str, bin_dir: &Path, seconds: u32, new_inputs: NewInputs) -> Re
         command.arg(format!("-artifact_prefix={}", artifact_prefix.display()));
         command
     };
+
     if seconds == 0 {
         return process::run(fuzzer().arg("-runs=0").arg(&inputs));
     }
@@ -173,6 +177,7 @@ fn fuzz(target: &str, bin_dir: &Path, seconds: u32, new_inputs: NewInputs) -> Re
     // Ignore hit counts, which would keep thousands of near-duplicate inputs.
     process::run(fuzzer().args(["-merge=1", "-use_counters=0"]).arg(&minimized).arg(&inputs))?;
     fs::create_dir_all(corpus.parent().unwrap_or(&corpus))?;
+
     // Create a reproducible archive.
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--mtime=@0", "--owner=0", "--group=0", "--mode=u=rwX,go=rX"]);

@@ -79,12 +79,11 @@ impl Lab {
 fn parse_host(line: &str) -> Result<Host> {
     let value: Value =
         serde_json::from_str(line).context("failed to parse output of swarmctl lab ls")?;
-    let text = |key: &str| value[key].as_str().unwrap_or_default().to_owned();
-    let state = text("State");
+    let state = value["State"].as_str().unwrap_or_default();
     let pid = state.strip_prefix("running (pid ").and_then(|rest| rest.strip_suffix(')'));
     Ok(Host {
-        name: text("Node"),
-        address: text("Address"),
+        name: value["Node"].as_str().unwrap_or_default().to_owned(),
+        address: value["Address"].as_str().unwrap_or_default().to_owned(),
         pid: pid.and_then(|pid| pid.parse().ok()),
     })
 }

@@ -138,6 +138,7 @@ fn run(args: &[String]) -> Result<()> {
     if !takes_args && let Some(arg) = rest.first() {
         bail!("{command} takes no arguments, but got {arg}\n\n{USAGE}");
     }
+
     match command.as_str() {
         "setup" => setup::all(),
         "quickstart" => quickstart::run(),

@@ -41,11 +41,13 @@ pub fn run(args: &[String]) -> Result<()> {
         bin_dir = Some(PathBuf::from(value));
         Ok(())
     })?;
+
     if options.formats.is_empty() {
         options.formats = available_formats();
     } else if let Some(format) = options.formats.iter().find(|f| !process::is_installed(f.tool())) {
         bail!("{} is not installed: install the package {}", format.tool(), format.tool_package());
     }
+
     let target = workspace::metadata()?.target_dir;
     let dir = match bin_dir {
         Some(dir) => dir,
@@ -55,6 +57,7 @@ pub fn run(args: &[String]) -> Result<()> {
             target.join("release")
         }
     };
+
     let binaries =
         Binaries { architecture: Architecture::host()?, host_swarmctl: dir.join("swarmctl"), dir };
     let output = options.create_output(&target.join("package"))?;

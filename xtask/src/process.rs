@@ -11,9 +11,9 @@ const SYSTEM_DIRS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 /// Formats a command for display.
 pub fn display(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
-    let name = program.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
-    let args = command.get_args().map(|a| a.to_string_lossy().into_owned());
-    std::iter::once(name).chain(args).collect::<Vec<_>>().join(" ")
+    let mut words = vec![program.file_name().unwrap_or_default().to_string_lossy()];
+    words.extend(command.get_args().map(|arg| arg.to_string_lossy()));
+    words.join(" ")
 }
 
 /// Prints the command and runs it. Fails if the command fails.

@@ -36,6 +36,7 @@ pub fn run() -> Result<()> {
     process::run(&mut lab.command(&["up", "--managers", MANAGER_COUNT]))?;
     load_images(&lab, &image_dir)?;
     process::run(&mut lab.node_command("m1", &["stack", "deploy", "-c", COMPOSE_FILE, STACK])?)?;
+
     let (host, page) = fetch_demo_page(&lab)?;
     println!();
     process::run(
@@ -43,6 +44,7 @@ pub fn run() -> Result<()> {
     )?;
     println!();
     process::run(&mut lab.node_command("m1", &["route", "ls"])?)?;
+
     println!("\nResponse from {ROUTE_HOST} on {}:\n", host.name);
     for line in page.lines() {
         println!("    {line}");

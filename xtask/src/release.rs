@@ -20,7 +20,8 @@ const OLDEST_GLIBC: glibc::Version = glibc::Version(2, 34);
 
 /// Builds a release and prints its files.
 pub fn run(args: &[String]) -> Result<()> {
-    let (mut architectures, mut profile) = (Vec::<Architecture>::new(), Profile::Release);
+    let mut architectures = Vec::<Architecture>::new();
+    let mut profile = Profile::Release;
     let mut options = Options::parse(args, &["--arch", "--profile"], |flag, value| {
         match flag {
             "--arch" => architectures.push(value.parse()?),
@@ -28,6 +29,7 @@ pub fn run(args: &[String]) -> Result<()> {
         }
         Ok(())
     })?;
+
     if architectures.is_empty() {
         architectures = Architecture::ALL.to_vec();
     }
@@ -56,6 +58,7 @@ pub fn build(
     for format in options.formats.iter().filter(|format| !process::is_installed(format.tool())) {
         setup::install(&[format.tool_package()])?;
     }
+
     let mut artifacts = Vec::new();
     for &architecture in architectures {
         let dir = toolchain::build_binaries(architecture, profile)?;

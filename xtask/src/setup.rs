@@ -154,6 +154,7 @@ pub fn install(packages: &[&str]) -> Result<()> {
     if !is_root()? {
         bail!("installation requires root: run apt-get install {}", packages.join(" "));
     }
+
     let _policy = policy::block_service_starts()?;
     apt::install(packages)?;
     policy::disable_services(packages);
@@ -163,6 +164,7 @@ pub fn install(packages: &[&str]) -> Result<()> {
 /// Returns whether this process is running as root.
 pub fn is_root() -> Result<bool> {
     use std::os::unix::fs::MetadataExt;
+    // The directory of a process in `/proc` belongs to its effective user.
     let metadata = std::fs::metadata("/proc/self").context("failed to stat /proc/self")?;
     Ok(metadata.uid() == 0)
 }

@@ -92,6 +92,7 @@ fn select_suites(names: &[String]) -> Result<Vec<&str>> {
     if names.is_empty() {
         return Ok(FULL_SUITES.to_vec());
     }
+
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let is_known = |name: &str| name == SMOKE_SUITE || FULL_SUITES.contains(&name);
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
@@ -107,6 +108,7 @@ fn run_suites(compiler: Compiler, bin_dir: &Path, suites: &[&str]) -> Result<()>
     let metadata = workspace::metadata()?;
     let directory = metadata.target_dir.join("vm");
     let kernel = kernel::fetch(&directory)?;
+
     let mut pack = Command::new("sh");
     pack.current_dir(workspace::root()).arg("tests/vm/pack.sh");
     pack.arg(bin_dir).arg(engine_tests).arg(kernel).arg(&directory).args(metadata.binaries);

@@ -28,10 +28,10 @@ pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.current_dir(root());
-    let is_package_var =
-        |name: &str| PACKAGE_ENV_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(is_package_var) {
+        let Some(text) = name.to_str() else { continue };
+        if PACKAGE_ENV_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
             command.env_remove(name);
         }
     }
@@ -187,8 +187,8 @@ fn parse_package(package: &Value, root: &str) -> Package {
     let manifest = PathBuf::from(json_string(&package["manifest_path"]));
     let dir = manifest.parent().unwrap_or(Path::new(""));
     let dir = dir.strip_prefix(root).unwrap_or(dir);
-    let dependencies = package["dependencies"].as_array().into_iter().flatten();
-    let dependencies = dependencies.map(|dependency| Dependency {
+
+    let dependencies = json_array(&package["dependencies"]).iter().map(|dependency| Dependency {
         name: json_string(&dependency["name"]),
         is_dev: dependency["kind"] == "dev",
     });

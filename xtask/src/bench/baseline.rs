@@ -29,12 +29,14 @@ impl Change<'_> {
 pub fn check(current: &Report, baseline: &Report) -> Result<()> {
     let changes = compare(current, baseline);
     ensure!(!changes.is_empty(), "the baseline has no results for this project");
+
     println!("\nrelative to the baseline (higher is better):");
     for change in &changes {
         let ratio = change.ratio.map_or("missing".into(), |ratio| format!("{ratio:.2}x"));
         let flag = if change.is_regression() { "  REGRESSION" } else { "" };
         println!("{ratio:>8}  {}{flag}", change.label);
     }
+
     let count = changes.iter().filter(|change| change.is_regression()).count();
     ensure!(count == 0, "{count} of {} metrics regressed against the baseline", changes.len());
     Ok(())
@@ -42,15 +44,17 @@ pub fn check(current: &Report, baseline: &Report) -> Result<()> {
 
 fn compare<'a>(current: &Report, baseline: &'a Report) -> Vec<Change<'a>> {
     let has_same_peer = current.peer() == baseline.peer();
-    let change = |label| {
-        let before = baseline.series(label, SUBJECT)?;
-        let ratio = match current.lead(label).zip(baseline.lead(label)) {
-            Some((lead, previous_lead)) if has_same_peer => Some(lead / previous_lead),
+
+    let mut changes = Vec::new();
+    for label in baseline.labels() {
+        let Some(before) = baseline.series(label, SUBJECT) else { continue };
+        let ratio = match (current.lead(label), baseline.lead(label)) {
+            (Some(lead), Some(previous_lead)) if has_same_peer => Some(lead / previous_lead),
             _ => current.series(label, SUBJECT).map(|after| after.lead_over(&before)),
         };
-        Some(Change { label, ratio })
-    };
-    baseline.labels().into_iter().filter_map(change).collect()
+        changes.push(Change { label, ratio });
+    }
+    changes
 }
 
 #[cfg(test)]

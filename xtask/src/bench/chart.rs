@@ -21,9 +21,11 @@ pub fn render(report: &Report, peer: &str, labels: &[&str]) -> String {
          font-family=\"sans-serif\" font-size=\"13\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
     );
+
     for (index, name) in ["swarmd", peer].into_iter().enumerate() {
         svg += &bar(LABEL_WIDTH + 110 * index, 8, BAR_HEIGHT, COLORS[index], name);
     }
+
     for (index, label) in labels.iter().enumerate() {
         svg += &row(report, peer, label, LEGEND_HEIGHT + ROW_HEIGHT * index);
     }
@@ -33,10 +35,13 @@ pub fn render(report: &Report, peer: &str, labels: &[&str]) -> String {
 fn row(report: &Report, peer: &str, label: &str, top: usize) -> String {
     let series = [SUBJECT, peer].map(|system| report.series(label, system));
     let max = series.iter().flatten().map(|series| series.median()).fold(0.0, f64::max);
+
     let mut svg = text(8, top + BAR_HEIGHT + 5, label);
     for (index, series) in series.iter().enumerate() {
-        let length = series.as_ref().map_or(0.0, |series| series.median() / max * MAX_BAR_LENGTH);
-        let caption = series.as_ref().map_or("not measured".into(), |series| series.summary());
+        let (length, caption) = match series {
+            Some(series) => (series.median() / max * MAX_BAR_LENGTH, series.summary()),
+            None => (0.0, "not measured".to_owned()),
+        };
         let top = top + (BAR_HEIGHT + 1) * index;
         svg += &bar(LABEL_WIDTH, top, length.ceil() as usize, COLORS[index], &caption);
     }

@@ -41,31 +41,38 @@ struct Options {
 
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
-        let number = |index: usize, name: &str, default: usize| match args.get(index) {
-            None => Ok(default),
-            Some(text) => text.parse().map(NonZeroUsize::get).with_context(|| {
-                format!("invalid number of {name} {text:?}: expected a positive integer")
-            }),
-        };
-        let nodes = number(0, "nodes", DEFAULT_NODES)?;
+        let nodes = parse_count(args.first(), "nodes", DEFAULT_NODES)?;
         ensure!(nodes >= 2, "invalid number of nodes {nodes}: expected at least 2");
-        let tasks = number(1, "tasks", nodes.saturating_mul(DEFAULT_TASKS_PER_NODE))?;
-        let idle = Duration::from_secs(number(2, "seconds", DEFAULT_IDLE_SECONDS)? as u64);
-        Ok(Self { nodes, tasks, idle })
+        let default_tasks = nodes.saturating_mul(DEFAULT_TASKS_PER_NODE);
+        let tasks = parse_count(args.get(1), "tasks", default_tasks)?;
+        let idle_seconds = parse_count(args.get(2), "seconds", DEFAULT_IDLE_SECONDS)?;
+        Ok(Self { nodes, tasks, idle: Duration::from_secs(idle_seconds as u64) })
     }
+}
+
+/// Parses an optional argument that is a positive number of `name`, such as `nodes`.
+pub(super) fn parse_count(arg: Option<&String>, name: &str, default: usize) -> Result<usize> {
+    let Some(text) = arg else { return Ok(default) };
+    text.parse()
+        .map(NonZeroUsize::get)
+        .with_context(|| format!("invalid number of {name} {text:?}: expected a positive integer"))
 }
 
 /// Runs the benchmark and prints the results.
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
-    let (mut system, mut report) = (prepare()?, Report::default());
+    let mut system = prepare()?;
+    let mut report = Report::default();
+
     let reference = measure_one_node(&mut system, options.tasks.min(REFERENCE_TASKS), &mut report)?;
+
     system.up_with_workers(1, options.nodes - 1)?;
     let meter = CpuMeter::new(&system.lab().hosts()?)?;
     measure_start(&system, options, &meter, reference, &mut report)?;
     measure_idle(options.idle, &meter, &mut report)?;
     diagnostics::measure_doctor(&system, &mut report)?;
     diagnostics::count_warnings(system.lab(), &mut report)?;
+
     system.down();
     println!("\n{}", report.table());
     Ok(())
@@ -95,11 +102,14 @@ struct TaskCost {
 /// Measures a service without a network on a single node.
 fn measure_one_node(system: &mut Swarmd, tasks: usize, report: &mut Report) -> Result<TaskCost> {
     system.up(1)?;
+    // The first task unpacks the image, which must not be measured.
     time_service_create(system, "bench-warm", 1, &[])?;
+
     let meter = CpuMeter::new(&system.lab().hosts()?)?;
     let before = meter.read()?;
     let seconds = time_service_create(system, "bench-one", tasks, &[])?;
     let cpu = meter.read()?.since(&before).manager;
+
     let cost = TaskCost { wall: per_task(seconds, tasks), cpu: per_task(cpu, tasks) };
     add(report, "one node: time per task", "ms", cost.wall);
     add(report, "one node: CPU per task", "ms", cost.cpu);
@@ -115,11 +125,14 @@ fn measure_start(
     report: &mut Report,
 ) -> Result<()> {
     process::capture(&mut system.cli_command(&CREATE_NETWORK_ARGS)?)?;
+
     let before = meter.read()?;
     let seconds = time_service_create(system, "bench-all", tasks, &["--network", NETWORK])?;
     sleep(SETTLE_TIME);
     let used = meter.read()?.since(&before);
-    let (wall, cpu) = (per_task(seconds, tasks), per_task(used.total(), tasks));
+
+    let wall = per_task(seconds, tasks);
+    let cpu = per_task(used.total(), tasks);
     add(report, &format!("create to running: {tasks} on {nodes} nodes"), "s", seconds);
     add(report, "cluster: time per task", "ms", wall);
     add(report, "cluster: CPU per task", "ms", cpu);
@@ -130,10 +143,12 @@ fn measure_start(
 }
 
 fn measure_idle(duration: Duration, meter: &CpuMeter, report: &mut Report) -> Result<()> {
-    let (before, start) = (meter.read()?, Instant::now());
+    let before = meter.read()?;
+    let start = Instant::now();
     sleep(duration);
     let used = meter.read()?.since(&before);
     let elapsed = start.elapsed().as_secs_f64();
+
     let percent = |seconds: f64| 100.0 * seconds / elapsed;
     let mean = used.workers.iter().sum::<f64>() / used.workers.len() as f64;
     let max = used.workers.iter().copied().fold(0.0, f64::max);

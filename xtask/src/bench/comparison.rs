@@ -31,7 +31,8 @@ struct Options {
 
 impl Options {
     fn parse(args: &[String]) -> Result<Self> {
-        let (mut options, mut args) = (Self::default(), args.iter());
+        let mut options = Self::default();
+        let mut args = args.iter();
         while let Some(flag) = args.next() {
             let mut value = || args.next().with_context(|| format!("{flag} requires a value"));
             match flag.as_str() {
@@ -45,6 +46,7 @@ impl Options {
                 _ => bail!("unexpected argument {flag}: expected {FLAGS}"),
             }
         }
+
         let has_peer = options.peer_script.is_some();
         ensure!(!(options.no_peer && has_peer), "--peer conflicts with --no-peer");
         let measures =
@@ -65,17 +67,24 @@ fn parse_runs(text: &str) -> Result<NonZeroUsize> {
 /// Runs the comparison. The page is updated only if the results have a peer and no other destination.
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
+
     // Measuring takes minutes, so the files are checked first.
     let mut baseline = Report::default();
-    options.baseline.iter().try_for_each(|path| baseline.load(path))?;
+    if let Some(path) = &options.baseline {
+        baseline.load(path)?;
+    }
     if let Some(dir) = options.save.as_ref().and_then(|path| path.parent()) {
         ensure!(dir.as_os_str().is_empty() || dir.is_dir(), "{} is not a directory", dir.display());
     }
+
     let mut report = Report::default();
-    options.results.iter().try_for_each(|path| report.load(path))?;
+    for path in &options.results {
+        report.load(path)?;
+    }
     if options.results.is_empty() {
         measure_systems(&options, &mut report)?;
     }
+
     println!("\n{}", report.table());
     if let Some(path) = &options.save {
         report.save(path)?;
@@ -93,9 +102,11 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
     if let Some(dir) = &options.bin_dir {
         ensure!(dir.join("swarmd").is_file(), "--bin-dir {} has no swarmd", dir.display());
     }
+
     let default_script = workspace::root().join(DEFAULT_SCRIPT);
     let script = options.peer_script.as_ref().unwrap_or(&default_script);
-    let mut docker = (!options.no_peer).then(|| Docker::prepare(script)).transpose()?;
+    let mut docker = if options.no_peer { None } else { Some(Docker::prepare(script)?) };
+
     // The Docker CLI drives both systems.
     setup::tools::install(&["docker", "docker-engine"])?;
     let mut swarmd = match &options.bin_dir {
@@ -105,6 +116,8 @@ fn measure_systems(options: &Options, report: &mut Report) -> Result<()> {
         }
         None => super::prepare_swarmd()?,
     };
+
+    // The systems take turns, so that a change in the machine's load affects both.
     for _ in 0..options.runs.map_or(DEFAULT_RUNS, NonZeroUsize::get) {
         measure_once(&mut swarmd, report)?;
         if let Some(docker) = &mut docker {

@@ -29,22 +29,29 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
         command.args(["--host", &host]).args(args);
         command
     };
+
     let mut add = |label: &str, unit: &str, values: Vec<f64>| {
         report.add(Metric::for_system(system.name(), label, unit, values));
     };
+
     add("docker run --rm … true", "ms", time_runs(|| Ok(docker(&["run", "--rm", IMAGE, "true"])))?);
+
     process::capture(&mut docker(&["run", "-d", "--name", "bench", IMAGE, "sleep", "86397"]))?;
     let exec = ["exec", "bench", "true"];
     add("docker exec … true", "ms", time_runs(|| Ok(docker(&exec)))?);
     add("exec … true, with the native CLI", "ms", time_runs(|| system.cli_command(&exec))?);
     process::capture(&mut docker(&["rm", "-f", "bench"]))?;
-    let starts = (0..RUNS).map(|_| {
+
+    let mut starts = Vec::new();
+    for _ in 0..RUNS {
         let id = process::capture(&mut docker(&["create", IMAGE, "sleep", "86397"]))?;
+        // The container is removed even if the start fails.
         let millis = measure_start(&socket, id.trim());
         process::capture(&mut docker(&["rm", "-f", id.trim()]))?;
-        millis
-    });
-    add("container start through the API", "ms", starts.collect::<Result<_>>()?);
+        starts.push(millis?);
+    }
+    add("container start through the API", "ms", starts);
+
     let count = format!("count={OUTPUT_BLOCKS}");
     let dd_command = docker(&["run", "--rm", IMAGE, "dd", "if=/dev/zero", "bs=64k", &count]);
     add("output through attach", "MB/s", vec![throughput(dd_command)?]);
@@ -55,25 +62,29 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
 fn time_runs(command: impl Fn() -> Result<Command>) -> Result<Vec<f64>> {
     // Warm-up run that unpacks the image and creates shared resources.
     process::capture(&mut command()?)?;
-    let run_once = |_| {
+
+    let mut millis = Vec::new();
+    for _ in 0..RUNS {
         let mut command = command()?;
         let start_time = Instant::now();
         process::capture(&mut command)?;
-        Ok(start_time.elapsed().as_secs_f64() * 1000.0)
-    };
-    (0..RUNS).map(run_once).collect()
+        millis.push(start_time.elapsed().as_secs_f64() * 1000.0);
+    }
+    Ok(millis)
 }
 
 /// Starts a container through the API and returns the latency in milliseconds.
 fn measure_start(socket: &Path, id: &str) -> Result<f64> {
     let mut stream = UnixStream::connect(socket).context("failed to connect to the engine")?;
     stream.set_read_timeout(Some(START_TIMEOUT))?;
+
     let start_time = Instant::now();
     let request =
         format!("POST /containers/{id}/start HTTP/1.1\r\nHost: d\r\nConnection: close\r\n");
     stream.write_all(format!("{request}Content-Length: 0\r\n\r\n").as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;
+
     if !response.starts_with("HTTP/1.1 204") {
         bail!("failed to start container: {response}");
     }
@@ -89,6 +100,7 @@ fn throughput(mut command: Command) -> Result<f64> {
     let mut output = child.stdout.take().context("stdout is not piped")?;
     let count = std::io::copy(&mut output, &mut std::io::sink())?;
     let seconds = start_time.elapsed().as_secs_f64();
+
     if !child.wait()?.success() || count != expected as u64 {
         bail!("received {count} of {expected} bytes through attach");
     }

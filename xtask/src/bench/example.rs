@@ -33,7 +33,9 @@ pub fn prepare_with_nginx_image() -> Result<(PathBuf, PathBuf)> {
     setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
     let target = workspace::metadata()?.target_dir;
-    let (bin_dir, images) = (target.join("release"), target.join("demo"));
+
+    let bin_dir = target.join("release");
+    let images = target.join("demo");
     let mut script = Command::new("deploy/demo/images.sh");
     script.current_dir(workspace::root()).arg(&images).arg(bin_dir.join("demo-web"));
     process::run(&mut script)?;
@@ -59,9 +61,11 @@ pub fn measure(
 /// Runs a benchmark and adds the metrics that it prints to `report`.
 pub fn collect_metrics(mut command: Command, report: &mut Report) -> Result<()> {
     command.stdout(Stdio::piped());
+
     println!("$ {}", process::display(&command));
     let mut child = command.spawn().context("failed to start benchmark")?;
     let out = child.stdout.take().context("benchmark stdout is not piped")?;
+
     for line in BufReader::new(out).lines() {
         let line = line.context("failed to read benchmark output")?;
         match Metric::parse(&line) {
@@ -69,6 +73,7 @@ pub fn collect_metrics(mut command: Command, report: &mut Report) -> Result<()> 
             None => println!("{line}"),
         }
     }
+
     let status = child.wait().context("failed to wait for benchmark")?;
     if !status.success() {
         bail!("benchmark failed ({status})");

@@ -4,7 +4,6 @@
 //! `SWARM_BIN_DIR` and `SWARM_LAB` apply as in [`super::cluster`].
 
 use std::io::{Read, Write};
-use std::num::NonZeroUsize;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
@@ -14,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use super::cluster::cpu::CpuMeter;
-use super::cluster::prepare;
+use super::cluster::{parse_count, prepare};
 use super::report::{Metric, Report};
 use super::system::IMAGE;
 use crate::lab::Lab;
@@ -46,20 +45,19 @@ const REQUESTS: [(Request, &str); 3] = [
 
 /// Runs the benchmark and prints the results.
 pub fn run(rounds: Option<&String>) -> Result<()> {
-    let rounds = match rounds {
-        None => DEFAULT_ROUNDS,
-        Some(text) => text.parse().map(NonZeroUsize::get).with_context(|| {
-            format!("invalid number of rounds {text:?}: expected a positive integer")
-        })?,
-    };
-    let (mut system, mut report) = (prepare()?, Report::default());
+    let rounds = parse_count(rounds, "rounds", DEFAULT_ROUNDS)?;
+    let mut system = prepare()?;
+    let mut report = Report::default();
+
     system.up_with_workers(MANAGERS.len(), 1)?;
     let lab = system.lab();
     measure_idle(lab, IDLE_TIME_PER_ROUND.mul_f64(rounds as f64), &mut report)?;
+
     for (request, label) in REQUESTS {
         let times = (0..rounds).map(|round| measure_failover(lab, request, round));
         report.add(Metric::new(label, "s", times.collect::<Result<_>>()?));
     }
+
     println!("\n{}", report.table());
     Ok(())
 }
@@ -67,9 +65,13 @@ pub fn run(rounds: Option<&String>) -> Result<()> {
 fn measure_idle(lab: &Lab, duration: Duration, report: &mut Report) -> Result<()> {
     let leader = wait_for_leader(lab)?;
     let meter = CpuMeter::new(&lab.hosts()?)?;
-    let (before, start) = (meter.read()?, Instant::now());
+
+    let before = meter.read()?;
+    let start = Instant::now();
     sleep(duration);
     let percent = 100.0 * meter.read()?.since(&before).manager / start.elapsed().as_secs_f64();
+
+    // The meter reads the first manager, so the result is valid only if that one was the leader.
     ensure!(leader == MANAGERS[0] && wait_for_leader(lab)? == leader, "the leader has changed");
     report.add(Metric::new("idle CPU of the leader of 3 managers", "%", vec![percent]));
     Ok(())
@@ -84,7 +86,7 @@ fn wait_for_leader(lab: &Lab) -> Result<&'static str> {
         let is_healthy = nodes.matches(" Reachable").count() == MANAGERS.len() - 1
             && nodes.lines().all(|line| line.ends_with(" Ready"));
         let leader = MANAGERS.into_iter().find(|name| nodes.contains(&format!("{name} Leader")));
-        if let Some(leader) = leader.filter(|_| is_healthy) {
+        if is_healthy && let Some(leader) = leader {
             sleep(SETTLE_TIME);
             return Ok(leader);
         }
@@ -97,15 +99,19 @@ fn wait_for_leader(lab: &Lab) -> Result<&'static str> {
 fn measure_failover(lab: &Lab, request: Request, round: usize) -> Result<f64> {
     let leader = wait_for_leader(lab)?;
     let survivors: Vec<&str> = MANAGERS.into_iter().filter(|name| *name != leader).collect();
-    let (via, name) = (survivors[round % survivors.len()], format!("{request:?}-{round}"));
+    let via = survivors[round % survivors.len()];
+    let name = format!("{request:?}-{round}");
     let pid = lab.hosts()?.into_iter().find(|host| host.name == leader).and_then(|host| host.pid);
     let pid = pid.with_context(|| format!("swarmd is not running on {leader}"))?;
+
+    // Building a command runs `swarmctl lab env`, so it is done before the clock starts.
     let mut create_config = lab.node_command(via, &["config", "create", &name, "Cargo.toml"])?;
     let mut create_service = lab.node_command(via, &["service", "create", "--name", &name])?;
     // By default, the command watches the running task for another five seconds.
     create_service.args(["--update-monitor", "1ms"]);
     create_service.args(["--constraint", "node.role==worker", IMAGE, "sleep", "1000"]);
     let docker_socket = lab.socket(via)?.with_file_name("docker.sock");
+
     let start = Instant::now();
     process::capture(Command::new("sh").args(["-c", &format!("kill -KILL {pid}")]))?;
     match request {
@@ -113,6 +119,7 @@ fn measure_failover(lab: &Lab, request: Request, round: usize) -> Result<f64> {
         Request::DockerApi => post_config(&docker_socket, &name)?,
         Request::TaskOnWorker => drop(process::capture(&mut create_service)?),
     }
+
     let elapsed = start.elapsed();
     process::capture(&mut lab.command(&["start", leader]))?;
     Ok(elapsed.as_secs_f64())
@@ -125,10 +132,11 @@ fn post_config(socket: &Path, name: &str) -> Result<()> {
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
+
     let mut stream = UnixStream::connect(socket).context("failed to connect to the Docker API")?;
     let mut response = String::new();
-    let exchange = stream.write_all(request.as_bytes());
-    exchange.and_then(|()| stream.read_to_string(&mut response)).context("request failed")?;
+    stream.write_all(request.as_bytes()).context("request failed")?;
+    stream.read_to_string(&mut response).context("request failed")?;
     ensure!(response.starts_with("HTTP/1.1 201"), "failed to create a config: {response}");
     Ok(())
 }

@@ -52,12 +52,14 @@ impl WorkDir {
         for part in ["small/conf", "small/source", "large"] {
             fs::create_dir_all(dir.0.join(part))?;
         }
+
         write("small/Dockerfile", DOCKERFILE)?;
         write("small/conf/app.conf", "listen 80\n")?;
         for number in 0..500 {
             let text = format!("line of file {number}\n").repeat(500);
             write(&format!("small/source/{number}"), &text)?;
         }
+
         let mut dockerfile = "FROM busybox:latest\n".to_owned();
         for number in 0..LAYER_COUNT {
             let mut file = File::create(dir.0.join(format!("large/{number}")))?;
@@ -89,15 +91,19 @@ struct Registry(Child);
 
 impl Registry {
     fn start(dir: &WorkDir, pid: u32) -> Result<Self> {
-        let (data, file) = (dir.path("registry"), dir.path("registry.yml"));
+        let data = dir.path("registry");
+        let file = dir.path("registry.yml");
         let _ = fs::remove_dir_all(&data);
         let storage = format!("storage: {{filesystem: {{rootdirectory: {data}}}}}");
         let text = format!("version: 0.1\n{storage}\nhttp: {{addr: '{REGISTRY_ADDR}'}}\n");
         fs::write(&file, text)?;
+
         let mut command = in_netns(pid, "docker-registry");
         command.args(["serve", &file]).stdout(Stdio::null()).stderr(Stdio::null());
         let registry = Self(command.spawn().context("failed to start registry")?);
-        let (start_time, address) = (Instant::now(), format!("http://{REGISTRY_ADDR}/v2/"));
+
+        let start_time = Instant::now();
+        let address = format!("http://{REGISTRY_ADDR}/v2/");
         let probe = ["wget", "-q", "-O", "-", &address];
         while !process::succeeds(in_netns(pid, "busybox").args(probe)) {
             if start_time.elapsed() > REGISTRY_TIMEOUT {
@@ -137,13 +143,14 @@ fn measure_builds(
 ) -> Result<()> {
     // Warm up the page cache.
     process::capture(&mut build(&["--no-cache"]))?;
-    let mut add = |label: &str, flags: &[&str]| -> Result<()> {
+
+    let cases: [(&str, &[&str]); 2] =
+        [("build of 12 steps", &["--no-cache"]), ("cached build of 12 steps", &[])];
+    for (label, flags) in cases {
         let values: Result<_> = (0..BUILD_RUNS).map(|_| time_command(build(flags))).collect();
         report.add(Metric::for_system(name, label, "s", values?));
-        Ok(())
-    };
-    add("build of 12 steps", &["--no-cache"])?;
-    add("cached build of 12 steps", &[])
+    }
+    Ok(())
 }
 
 /// Runs the measurements on the first node and adds them to the report.
@@ -154,14 +161,19 @@ pub fn measure(system: &dyn System, dir: &WorkDir, report: &mut Report) -> Resul
         command.args(["--host", &host]).args(args).env("DOCKER_BUILDKIT", "0");
         command
     };
-    let (small, large) = (dir.path("small"), dir.path("large"));
+
+    let small = dir.path("small");
+    let large = dir.path("large");
     measure_builds(system.name(), report, |flags| {
         docker(&[&["build", "-q", "-t", "small"], flags, &[&small]].concat())
     })?;
+
     let image = format!("{REGISTRY_ADDR}/large");
     process::capture(&mut docker(&["build", "-q", "-t", &image, &large]))?;
     let _registry = Registry::start(dir, system.daemon_pid()?)?;
     let push = time_command(docker(&["push", &image]))?;
+
+    // Existing layers would be skipped by the pull, including those in the build cache.
     process::capture(&mut docker(&["rmi", &image]))?;
     process::capture(&mut docker(&["builder", "prune", "-af"]))?;
     let pull = time_command(docker(&["pull", &image]))?;
@@ -181,35 +193,38 @@ pub fn measure_daemonless(base: &str, dir: &WorkDir, report: &mut Report) -> Res
     if !missing.is_empty() {
         setup::install(&missing)?;
     }
-    let (root, run_root) = (dir.path("containers"), dir.path("run"));
-    let storage_ref =
-        |image: &str| format!("containers-storage:[overlay@{root}+{run_root}]{image}");
-    // Pull into empty storage, because existing layers would be skipped.
-    let empty_storage_ref =
-        |image: &str| format!("containers-storage:[overlay@{root}-2+{run_root}-2]{image}");
-    let copy = |from: &str, to: &str| {
-        let mut command = Command::new("skopeo");
-        command.args(["copy", "-q", "--src-tls-verify=false", "--dest-tls-verify=false", from, to]);
-        command
-    };
+
+    let root = dir.path("containers");
+    let run_root = dir.path("run");
+    let storage = format!("containers-storage:[overlay@{root}+{run_root}]");
     let archive = format!("docker-archive:{base}");
-    process::capture(&mut copy(&archive, &storage_ref("localhost/busybox:latest")))?;
-    let buildah = |flags: &[&str], image: &str, path: &str| {
+    process::capture(&mut skopeo_copy(&archive, &format!("{storage}localhost/busybox:latest")))?;
+
+    let buildah = |flags: &[&str], image: &str| {
         let mut command = Command::new("buildah");
         command.args(["--root", &root, "--runroot", &run_root, "--storage-driver", "overlay"]);
-        // Use host networking. Otherwise a build step would leave a bridge and firewall rules on this machine.
+        // Without host networking, a build step would leave a bridge and firewall rules on this
+        // machine.
         command.args(["bud", "-q", "--layers", "--pull-never", "--network", "host"]);
-        command.args(["-t", image]).args(flags).arg(path);
+        command.args(["-t", image]).args(flags).arg(dir.path(image));
         command
     };
-    let (small, large) = (dir.path("small"), dir.path("large"));
-    measure_builds("buildah", report, |flags| buildah(flags, "small", &small))?;
-    process::capture(&mut buildah(&[], "large", &large))?;
+    measure_builds("buildah", report, |flags| buildah(flags, "small"))?;
+    process::capture(&mut buildah(&[], "large"))?;
+
     let _registry = Registry::start(dir, std::process::id())?;
-    let (local, remote) =
-        (storage_ref("localhost/large"), format!("docker://{REGISTRY_ADDR}/large"));
-    let push = time_command(copy(&local, &remote))?;
-    let pull = time_command(copy(&remote, &empty_storage_ref("localhost/large")))?;
+    let remote = format!("docker://{REGISTRY_ADDR}/large");
+    let push = time_command(skopeo_copy(&format!("{storage}localhost/large"), &remote))?;
+
+    // Pull into empty storage, because existing layers would be skipped.
+    let empty_storage = format!("containers-storage:[overlay@{root}-2+{run_root}-2]");
+    let pull = time_command(skopeo_copy(&remote, &format!("{empty_storage}localhost/large")))?;
     report_throughput("skopeo", report, push, pull);
     Ok(())
+}
+
+fn skopeo_copy(from: &str, to: &str) -> Command {
+    let mut command = Command::new("skopeo");
+    command.args(["copy", "-q", "--src-tls-verify=false", "--dest-tls-verify=false", from, to]);
+    command
 }

@@ -36,6 +36,7 @@ pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
                 containers::measure(system, report)?;
             }
         }
+
         let mut seconds = Vec::new();
         for run in 0..runs {
             let is_last_run = run + 1 == runs;
@@ -72,10 +73,12 @@ pub fn time_service_create(
     args.push(IMAGE);
     args.extend(TASK_COMMAND);
     let mut create_cmd = system.cli_command(&args)?;
+
     let filter = format!("name={name}");
     let mut list_cmd =
         system.cli_command(&["service", "ls", "--filter", &filter, "--format", "{{.Replicas}}"])?;
     let expected = format!("{tasks}/{tasks}");
+
     let start = Instant::now();
     process::capture(&mut create_cmd)?;
     loop {
@@ -94,6 +97,7 @@ pub fn time_service_create(
 /// Removes a service and waits for cleanup, so that it does not affect the next measurement.
 pub fn remove_service(system: &dyn System, name: &str) -> Result<()> {
     process::capture(&mut system.cli_command(&["service", "rm", name])?)?;
+
     let start = Instant::now();
     while !task_pids().is_empty() {
         if start.elapsed() > TIMEOUT {
@@ -129,6 +133,9 @@ fn busy_ticks() -> Result<u64> {
     let text = std::fs::read_to_string("/proc/stat").context("failed to read /proc/stat")?;
     let numbers = text.lines().next().unwrap_or_default().split_whitespace().skip(1);
     let numbers: Vec<u64> = numbers.filter_map(|number| number.parse().ok()).collect();
+
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The guest times
+    // that follow are already included in user and nice.
     let idle: u64 = numbers.iter().skip(3).take(2).sum();
     Ok(numbers.iter().take(8).sum::<u64>().saturating_sub(idle))
 }
@@ -138,6 +145,7 @@ fn measure_memory(system: &dyn System, tasks: usize, report: &mut Report) -> Res
     let mut add = |label: &str, kib: f64| report.add(Metric::memory(system.name(), label, kib));
     add(&format!("memory of the daemon with {tasks} tasks"), usage.daemons_kib as f64);
     add(&format!("anonymous part with {tasks} tasks"), usage.anonymous_kib as f64);
+
     let total = usage.daemons_kib + usage.helpers_kib + usage.shims_kib;
     add(&format!("memory of all processes with {tasks} tasks"), total as f64);
     if tasks > 0 {

@@ -24,12 +24,11 @@ pub struct MemoryUsage {
 impl MemoryUsage {
     /// Measures the given processes. Exited processes contribute 0.
     pub fn measure(daemon_pids: &[u32], helper_pids: &[u32], shim_pids: &[u32]) -> Self {
-        let sum = |pids: &[u32], name| pids.iter().filter_map(|pid| read_field(*pid, name)).sum();
         Self {
-            daemons_kib: sum(daemon_pids, "Pss:"),
-            anonymous_kib: sum(daemon_pids, "Pss_Anon:"),
-            helpers_kib: sum(helper_pids, "Pss:"),
-            shims_kib: sum(shim_pids, "Pss:"),
+            daemons_kib: sum_field(daemon_pids, "Pss:"),
+            anonymous_kib: sum_field(daemon_pids, "Pss_Anon:"),
+            helpers_kib: sum_field(helper_pids, "Pss:"),
+            shims_kib: sum_field(shim_pids, "Pss:"),
         }
     }
 }
@@ -37,8 +36,10 @@ impl MemoryUsage {
 /// Removes executables from the page cache. One that was just written has more resident pages than one read from disk.
 pub fn evict(executables: &[PathBuf]) -> Result<()> {
     for path in executables {
+        // The kernel drops only clean pages.
         capture(Command::new("sync").arg(path))?;
         let input = format!("if={}", path.display());
+        // With `count=0`, `nocache` applies to the whole file.
         capture(Command::new("dd").args([&input, "iflag=nocache", "count=0"]))?;
     }
     Ok(())
@@ -77,6 +78,10 @@ fn process(pid: u32) -> Option<Process> {
         args: args.map(|arg| String::from_utf8_lossy(arg).into_owned()).collect(),
         mount_ns: fs::read_link(format!("/proc/{pid}/ns/mnt")).ok(),
     })
+}
+
+fn sum_field(pids: &[u32], name: &str) -> u64 {
+    pids.iter().filter_map(|pid| read_field(*pid, name)).sum()
 }
 
 fn read_field(pid: u32, name: &str) -> Option<u64> {

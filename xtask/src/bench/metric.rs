@@ -35,7 +35,9 @@ impl Metric {
 
     /// Creates a metric for the given system. Samples are rounded to four decimal places.
     pub fn for_system(system: &str, label: &str, unit: &str, mut values: Vec<f64>) -> Self {
-        values.iter_mut().for_each(|value| *value = (*value * 1e4).round() / 1e4);
+        for value in &mut values {
+            *value = (*value * 1e4).round() / 1e4;
+        }
         let median = median(&values);
         Self { label: label.into(), median, system: system.into(), unit: unit.into(), values }
     }
@@ -59,10 +61,14 @@ impl Metric {
 
 /// Returns the median, or NaN without values.
 pub fn median(values: &[f64]) -> f64 {
+    if values.is_empty() {
+        return f64::NAN;
+    }
+
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let at = |index: usize| sorted.get(index).copied().unwrap_or(f64::NAN);
-    at(sorted.len().saturating_sub(1) / 2).midpoint(at(sorted.len() / 2))
+    // For an odd number of values, both indices are the same.
+    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
 /// Returns how many times better `value` is than `reference`. Higher values are better for rates, such as `MB/s` and

@@ -20,19 +20,21 @@ const DNS_TOOLS: [&str; 2] = ["dnsperf", "nsd"];
 /// Runs the named benchmarks, or all of them: `balance` (virtual IP overhead), `changes` (cost of a change with many
 /// services), `streams` (plain and encrypted throughput) and `dns` (query rate).
 pub fn run(names: &[String]) -> Result<()> {
-    if let Some(unknown) = names.iter().find(|c| BENCHMARKS.iter().all(|(name, ..)| name != c)) {
-        let available = BENCHMARKS.map(|(name, ..)| name).join(", ");
-        bail!("unknown benchmark {unknown}: expected one of {available}");
+    let available = BENCHMARKS.map(|(name, ..)| name);
+    if let Some(unknown) = names.iter().find(|name| !available.contains(&name.as_str())) {
+        bail!("unknown benchmark {unknown}: expected one of {}", available.join(", "));
     }
+
     let mut report = Report::default();
     for (name, package, example_name) in BENCHMARKS {
-        if names.is_empty() || names.iter().any(|c| c == name) {
+        if names.is_empty() || names.iter().any(|selected| selected == name) {
             if name == "dns" && !DNS_TOOLS.into_iter().all(process::is_installed) {
                 setup::install(&DNS_TOOLS)?;
             }
             example::measure(package, example_name, &mut report, |_| {})?;
         }
     }
+
     println!("\n{}", report.table());
     Ok(())
 }

@@ -13,6 +13,7 @@ pub fn run() -> Result<()> {
     let target = workspace::metadata()?.target_dir;
     let packages = target.join("bench-package");
     package::run(&["--output".to_owned(), packages.display().to_string()])?;
+
     let mut report = Report::default();
     let result = example::measure("swarm-tests", "node-add", &mut report, |command| {
         command.env("SWARM_BIN_DIR", target.join("release")).env("SWARM_PACKAGE_DIR", &packages);

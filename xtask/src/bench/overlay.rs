@@ -41,14 +41,17 @@ pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
         vec![("plain", "10.211.0", None)]
     };
     for (kind, prefix, option) in cases {
-        let (network, subnet) = (format!("bench-{kind}"), format!("--subnet={prefix}.0/24"));
+        let network = format!("bench-{kind}");
+        let subnet = format!("--subnet={prefix}.0/24");
         let mut create = vec!["network", "create", "--driver=overlay", &subnet];
         create.extend(option);
         process::capture(system.cli_command(&create)?.arg(&network))?;
+
         let flags = ["--network", &network, "--replicas-max-per-node=1"];
         measure::time_service_create(system, SERVICE, 2, &flags)?;
         let [server, client] = measure::task_pids()[..] else { bail!("expected two tasks") };
         let rate = stream(server, client, &address(server, prefix)?)?;
+
         let label = format!("overlay TCP stream, {kind}");
         report.add(Metric::for_system(system.name(), &label, "Gbit/s", vec![rate / 1e9]));
         measure::remove_service(system, SERVICE)?;
@@ -73,13 +76,22 @@ fn address(pid: u32, prefix: &str) -> Result<String> {
 fn stream(server: u32, client: u32, address: &str) -> Result<f64> {
     let mut server = in_network_of(server, &["iperf3", "--server"]);
     let mut server = server.stdout(Stdio::null()).spawn().context("failed to start iperf3")?;
-    let args = ["iperf3", "--json", "--connect-timeout=2000", "--time", SECONDS, "-c", address];
-    let attempt = || -> Result<IperfOutput> {
-        let text = process::capture(&mut in_network_of(client, &args))?;
-        serde_json::from_str(&text).with_context(|| format!("iperf3 failed: {text}"))
-    };
-    let output = (1..MAX_ATTEMPTS).find_map(|_| attempt().ok()).map_or_else(attempt, Ok);
+
+    let mut output = run_client(client, address);
+    for _ in 1..MAX_ATTEMPTS {
+        if output.is_ok() {
+            break;
+        }
+        output = run_client(client, address);
+    }
+
     server.kill()?;
     server.wait()?;
     Ok(output?.end.sum_received.bits_per_second)
+}
+
+fn run_client(pid: u32, address: &str) -> Result<IperfOutput> {
+    let args = ["iperf3", "--json", "--connect-timeout=2000", "--time", SECONDS, "-c", address];
+    let text = process::capture(&mut in_network_of(pid, &args))?;
+    serde_json::from_str(&text).with_context(|| format!("iperf3 failed: {text}"))
 }

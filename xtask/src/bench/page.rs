@@ -48,20 +48,27 @@ fn render(report: &Report, root: &Path) -> Result<Vec<(String, String)>> {
     let peer = report.peer().context("only a comparison with a peer can be published")?;
     let page = fs::read_to_string(root.join(PAGE));
     let page = page.with_context(|| format!("failed to read {PAGE}"))?;
+
     let missing_marker = || format!("{PAGE} must contain {BEGIN_MARKER:?} and {END_MARKER:?}");
     let (head, rest) = page.split_once(BEGIN_MARKER).with_context(missing_marker)?;
     let (_, tail) = rest.split_once(END_MARKER).with_context(missing_marker)?;
-    let (mut files, mut body) = (Vec::new(), String::new());
+
+    let mut files = Vec::new();
+    let mut body = String::new();
     for (title, name, units) in SECTIONS {
         let mut labels = report.labels();
-        labels.retain(|l| report.series(l, SUBJECT).is_some_and(|s| units.contains(&s.unit)));
+        labels.retain(|label| {
+            report.series(label, SUBJECT).is_some_and(|series| units.contains(&series.unit))
+        });
         let image = format!("images/benchmark-{name}.svg");
         files.push((format!("docs/{image}"), chart::render(report, peer, &labels)));
+
         body += &format!("### {title}\n\n![{title}]({image})\n\n");
         body += &format!("| Case | `swarmd` | {peer} | Lead | Target |\n|---|--:|--:|--:|--:|\n");
         body.extend(labels.iter().map(|label| table_row(report, peer, label)));
         body.push('\n');
     }
+
     body += &shortfalls(report, peer);
     files.push((PAGE.to_owned(), format!("{head}{BEGIN_MARKER}{body}{END_MARKER}{tail}")));
     Ok(files)
@@ -87,15 +94,18 @@ fn target(label: &str) -> Option<f64> {
 
 /// Lists the cases in which the peer is better or a target is missed.
 fn shortfalls(report: &Report, peer: &str) -> String {
-    let item = |label| {
-        let lead = report.lead(label)?;
+    let mut items = String::new();
+    for label in report.labels() {
+        let Some(lead) = report.lead(label) else { continue };
         if lead < 1.0 {
-            return Some(format!("- {label}: {peer} is {:.2} times better.\n", 1.0 / lead));
+            items += &format!("- {label}: {peer} is {:.2} times better.\n", 1.0 / lead);
+        } else if let Some(target) = target(label)
+            && lead < target
+        {
+            items += &format!("- {label}: the lead is {lead:.2}×, and the target is {target}×.\n");
         }
-        let target = target(label).filter(|target| lead < *target)?;
-        Some(format!("- {label}: the lead is {lead:.2}×, and the target is {target}×.\n"))
-    };
-    let items: String = report.labels().into_iter().filter_map(item).collect();
+    }
+
     let items = if items.is_empty() { "None in this comparison.\n" } else { &items };
     format!("### Losses and missed targets\n\n{items}")
 }

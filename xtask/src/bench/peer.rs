@@ -35,6 +35,7 @@ impl Docker {
     pub fn prepare(script: &Path) -> Result<Self> {
         let context = || format!("failed to resolve the peer script {}", script.display());
         let script = script.canonicalize().with_context(context)?;
+
         setup::tools::install(&["docker", "docker-engine"])?;
         let output = process::capture(with_docker("dockerd").arg("--version"))?;
         let name = format!("Docker {}", supported_version(&output)?);
@@ -52,6 +53,7 @@ impl Docker {
 
 /// Returns the version in the output of `dockerd --version`. Older engines are slower, and would inflate the lead.
 fn supported_version(output: &str) -> Result<&str> {
+    // For example, `Docker version 28.5.2, build 89c5e8f`.
     let version = output.split([' ', '+', ',', '-']).nth(2).unwrap_or_default();
     let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
     if numbers[..] < MIN_VERSION[..] {
@@ -65,7 +67,9 @@ fn supported_version(output: &str) -> Result<&str> {
 fn remove_cgroups(node: usize) {
     let hierarchies = std::fs::read_dir(CGROUP_ROOT).into_iter().flatten().flatten();
     let roots = hierarchies.map(|entry| entry.path()).chain([PathBuf::from(CGROUP_ROOT)]);
-    roots.for_each(|root| remove_empty_dirs(&root.join(format!("dsl{node}"))));
+    for root in roots {
+        remove_empty_dirs(&root.join(format!("dsl{node}")));
+    }
 }
 
 /// Removes empty directories recursively. Cgroups in use are not removed.
@@ -96,6 +100,7 @@ impl System for Docker {
         self.down();
         self.nodes = nodes;
         process::capture(&mut self.script_command(&["up", &nodes.to_string()]))?;
+
         let text =
             process::capture(&mut self.cli_command(&["node", "ls", "--format", "{{.Status}}"])?)?;
         let ready = text.lines().filter(|line| line.trim() == "Ready").count();
@@ -108,7 +113,9 @@ impl System for Docker {
     fn down(&mut self) {
         if self.nodes > 0 {
             let _ = process::capture(&mut self.script_command(&["down", &self.nodes.to_string()]));
-            (1..=self.nodes).for_each(remove_cgroups);
+            for node in 1..=self.nodes {
+                remove_cgroups(node);
+            }
         }
         self.nodes = 0;
     }
@@ -149,6 +156,8 @@ impl System for Docker {
     fn measure_memory(&self) -> Result<MemoryUsage> {
         let processes = memory::processes();
         let daemon = first_daemon(&processes)?;
+
+        // The processes of a node share the mount namespace of its daemon.
         let pids_named = |name: &str| -> Vec<u32> {
             let matching =
                 processes.iter().filter(|p| p.mount_ns == daemon.mount_ns && p.exe_name() == name);

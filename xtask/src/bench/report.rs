@@ -49,6 +49,7 @@ impl Report {
         let name = path.display();
         let text = fs::read_to_string(path).with_context(|| format!("failed to read {name}"))?;
         ensure!(!text.trim().is_empty(), "{name} contains no benchmark results");
+
         for metric in serde_json::Deserializer::from_str(&text).into_iter() {
             let context = || format!("invalid benchmark results in {name}");
             self.metrics.push(metric.with_context(context)?);
@@ -87,20 +88,25 @@ impl Report {
 
     /// Formats a table with one row per metric and one column per system. With two systems, adds this project's lead.
     pub fn table(&self) -> String {
-        let (systems, labels) = (self.systems(), self.labels());
+        let systems = self.systems();
+        let labels = self.labels();
         let width = labels.iter().map(|label| label.chars().count()).max().unwrap_or(0).max(38);
+
         let mut text = format!("{:width$}", "");
         text.extend(systems.iter().map(|system| format!("{system:>16}")));
         if systems.len() == 2 {
             text.push_str(&format!("{:>9}", "lead"));
         }
+
         for label in labels {
             text.push_str(&format!("\n{label:width$}"));
             for system in &systems {
                 let cell = self.series(label, system).map_or("-".into(), |cell| cell.summary());
                 text.push_str(&format!("{cell:>16}"));
             }
-            if let Some(lead) = self.lead(label).filter(|_| systems.len() == 2) {
+            if systems.len() == 2
+                && let Some(lead) = self.lead(label)
+            {
                 text.push_str(&format!("{lead:>8.1}x"));
             }
         }

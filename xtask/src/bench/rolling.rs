@@ -12,8 +12,8 @@ use super::report::Report;
 const DEFAULT_UPDATES: u32 = 100;
 
 fn parse_updates(updates: Option<&String>) -> Result<u32> {
-    let parse = |text: &String| text.parse().map(NonZeroU32::get);
-    updates.map_or(Ok(DEFAULT_UPDATES), parse).context("invalid number of updates")
+    let Some(text) = updates else { return Ok(DEFAULT_UPDATES) };
+    text.parse().map(NonZeroU32::get).context("invalid number of updates")
 }
 
 /// Runs `bench http-rolling`, which sends the requests to a route.

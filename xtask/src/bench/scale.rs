@@ -1,4 +1,4 @@
-//! `cargo xtask bench scale [DEFAULT_SERVICES]`: checks whether start time degrades with hundreds of services on one network.
+//! `cargo xtask bench scale [SERVICES]`: checks whether start time degrades with hundreds of services on one network.
 //! Services with two tasks each are created sequentially on three nodes. The run is repeated, because the 99th
 //! percentile of only 50 samples would be the maximum.
 
@@ -29,21 +29,26 @@ pub fn run(args: &[String], system: &mut Swarmd) -> Result<()> {
         _ => anyhow::bail!("usage: cargo xtask bench scale [SERVICES]"),
     };
     anyhow::ensure!(services >= 2, "invalid number of services {services}: expected at least 2");
+
     let sample = SAMPLE_SIZE.min(services / 2);
-    let (mut first, mut last) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut last = Vec::new();
     for _ in 0..RUNS {
         let seconds = measure_start_times(system, services)?;
         first.extend(&seconds[..sample]);
         last.extend(&seconds[services - sample..]);
     }
+
     let mut report = Report::default();
     let mut add = |label: String, unit, value| report.add(Metric::new(&label, unit, vec![value]));
     for (name, percent) in [("median", 50), ("p99", 99)] {
-        let (first, last) = (percentile(percent, &first), percentile(percent, &last));
+        let first = percentile(percent, &first);
+        let last = percentile(percent, &last);
         add(format!("start {name}, first {sample} of {services} services"), "s", first);
         add(format!("start {name}, last {sample} of {services} services"), "s", last);
         add(format!("start {name}, last : first"), "", last / first);
     }
+
     println!("\n{}", report.table());
     Ok(())
 }
@@ -53,11 +58,14 @@ fn measure_start_times(system: &mut Swarmd, services: usize) -> Result<Vec<f64>>
     system.up(NODES)?;
     process::capture(&mut system.cli_command(&CREATE_NETWORK_ARGS)?)?;
     measure::warm_up(system, NODES)?;
-    let create = |number| {
+
+    let mut seconds = Vec::new();
+    for number in 0..services {
         let name = format!("scale-{number}");
-        measure::time_service_create(system, &name, TASKS_PER_SERVICE, &["--network", "scale"])
-    };
-    (0..services).map(create).collect()
+        let flags = ["--network", "scale"];
+        seconds.push(measure::time_service_create(system, &name, TASKS_PER_SERVICE, &flags)?);
+    }
+    Ok(seconds)
 }
 
 /// Returns the nearest-rank percentile of the values.

@@ -72,9 +72,12 @@ impl Swarmd {
     pub fn up_with_workers(&mut self, managers: usize, workers: usize) -> Result<()> {
         self.down();
         self.is_up = true;
-        let (managers, workers) = (managers.to_string(), workers.to_string());
+
+        let managers = managers.to_string();
+        let workers = workers.to_string();
         let up = ["up", "--managers", &managers, "--workers", &workers];
         process::capture(&mut self.lab.command(&up))?;
+
         let image =
             self.image_archive.to_str().context("target directory path is not valid UTF-8")?;
         for host in self.lab.hosts()? {
@@ -123,14 +126,21 @@ impl System for Swarmd {
     }
 
     fn measure_memory(&self) -> Result<MemoryUsage> {
-        let (daemon, processes) = (self.daemon_pid()?, memory::processes());
+        let daemon = self.daemon_pid()?;
+        let processes = memory::processes();
         let node_dir = format!("/{}/m1/", self.lab.name);
-        let mount_ns = processes.iter().find(|p| p.pid == daemon).map(|p| &p.mount_ns);
-        let (mut shims, mut helpers) = (Vec::new(), Vec::new());
+        let mount_ns =
+            processes.iter().find(|process| process.pid == daemon).map(|process| &process.mount_ns);
+
+        let mut shims = Vec::new();
+        let mut helpers = Vec::new();
         for process in &processes {
             let is_on_node = Some(&process.mount_ns) == mount_ns
                 || process.args.iter().any(|arg| arg.contains(&node_dir));
-            match process.exe_name().strip_prefix("swarmd-").filter(|_| is_on_node) {
+            if !is_on_node {
+                continue;
+            }
+            match process.exe_name().strip_prefix("swarmd-") {
                 Some("shim") => shims.push(process.pid),
                 Some(_) => helpers.push(process.pid),
                 None => {}

@@ -1,6 +1,6 @@
-//! `cargo xtask bench transfer [DEFAULT_SIZE_MIB]`: runs the end-to-end transfer test at full size. It sends data in
-//! both directions
-//! through an encrypted network over a link that drops and reorders packets, and verifies every byte.
+//! `cargo xtask bench transfer [MIB]`: runs the end-to-end transfer test at full size. It sends
+//! data in both directions through an encrypted network over a link that drops and reorders
+//! packets, and verifies every byte.
 
 use anyhow::{Context, Result, bail};
 
@@ -18,8 +18,10 @@ pub fn run(args: &[String]) -> Result<()> {
         [number] => number.parse().with_context(|| format!("invalid size in MiB: {number}"))?,
         _ => bail!("usage: cargo xtask bench transfer [MIB]"),
     };
+
     setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
+
     let mut command = cargo();
     command.env("SWARM_BIN_DIR", workspace::metadata()?.target_dir.join("release"));
     command.env("SWARM_TRANSFER_MIB", mib.to_string());

@@ -32,16 +32,20 @@ pub fn run(baseline: Option<&String>) -> Result<()> {
     if let Some(dir) = &baseline {
         ensure!(dir.join("swarmd").is_file(), "{} does not contain swarmd", dir.display());
     }
-    let (mut swarmd, mut report) = (super::cluster::prepare()?, Report::default());
+
+    let mut swarmd = super::cluster::prepare()?;
+    let mut report = Report::default();
     measure_times(&mut swarmd, &mut report)?;
     let current = idle_memory(&mut swarmd)?;
     report.add(Metric::new("memory of an idle daemon", "MB", current.clone()));
+
     if let Some(dir) = baseline {
         let earlier = idle_memory(&mut swarmd.with_binaries(&dir))?;
         let added = differences(&earlier, &current);
         report.add(Metric::new("memory of an idle daemon, earlier release", "MB", earlier));
         report.add(Metric::new("memory of an idle daemon, added", "MB", added));
     }
+
     println!("\n{}", report.table());
     Ok(())
 }
@@ -51,6 +55,7 @@ fn measure_times(swarmd: &mut Swarmd, report: &mut Report) -> Result<()> {
     ctl(swarmd, &["registry", "create"])?;
     ctl(swarmd, &["trust", "key", "create", "bench"])?;
     ctl(swarmd, &["trust", "policy", "add", "--key", "bench", PREFIXES[1]])?;
+
     measure_pairs(report, "service create", |index| deploy(swarmd, index))?;
     // A restart must not need the registry.
     ctl(swarmd, &["service", "scale", "registry=0"])?;
@@ -65,11 +70,13 @@ fn measure_pairs(
     name: &str,
     mut measure: impl FnMut(usize) -> Result<Duration>,
 ) -> Result<()> {
-    let (mut open, mut signed) = (Vec::new(), Vec::new());
+    let mut open = Vec::new();
+    let mut signed = Vec::new();
     for pair in 0..SERVICES {
         open.push(measure(2 * pair)?.as_secs_f64() * 1000.0);
         signed.push(measure(2 * pair + 1)?.as_secs_f64() * 1000.0);
     }
+
     let added = differences(&open, &signed);
     for (case, values) in [("without a rule", open), ("with a rule", signed), ("added", added)] {
         report.add(Metric::new(&format!("{name}, {case}"), "ms", values));
@@ -79,14 +86,17 @@ fn measure_pairs(
 
 /// Pushes and signs an image, and returns the time until the managers have accepted a service with it.
 fn deploy(swarmd: &Swarmd, index: usize) -> Result<Duration> {
-    let (image, name) = (format!("{}/app{index}:1", PREFIXES[index % 2]), format!("app{index}"));
+    let image = format!("{}/app{index}:1", PREFIXES[index % 2]);
+    let name = format!("app{index}");
     ctl(swarmd, &["image", "tag", IMAGE, &image])?;
     ctl(swarmd, &["push", &image])?;
     ctl(swarmd, &["image", "sign", &image])?;
+
     let [program, seconds] = task_command(index);
     let task = [image.as_str(), program.as_str(), seconds.as_str()];
     let flags = ["service", "create", "--detach", "--restart-delay", "0s", "--name", &name];
     let mut command = swarmd.cli_command(&[flags.as_slice(), &task].concat())?;
+
     let start = Instant::now();
     process::capture(&mut command)?;
     let elapsed = start.elapsed();
@@ -110,7 +120,8 @@ fn task_command(index: usize) -> [String; 2] {
 
 /// Returns the ID of the process of a service, as soon as it differs from `previous`.
 fn wait_for_process(index: usize, previous: Option<u32>) -> Result<u32> {
-    let (command, start) = (task_command(index), Instant::now());
+    let command = task_command(index);
+    let start = Instant::now();
     while start.elapsed() < TIMEOUT {
         let mut processes = memory::processes().into_iter();
         if let Some(found) = processes.find(|p| p.args == command && Some(p.pid) != previous) {

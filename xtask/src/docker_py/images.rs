@@ -34,18 +34,21 @@ fn populate_rootfs(root: &Path) -> Result<()> {
         let dir = root.join(dir);
         fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
     }
-    let permissions = |mode| fs::Permissions::from_mode(mode);
-    fs::set_permissions(root, permissions(0o755))
+
+    fs::set_permissions(root, fs::Permissions::from_mode(0o755))
         .context("failed to set permissions of the image root")?;
-    fs::set_permissions(root.join("tmp"), permissions(0o1777))
+    fs::set_permissions(root.join("tmp"), fs::Permissions::from_mode(0o1777))
         .context("failed to set permissions of /tmp in the image")?;
+
     fs::write(root.join("etc/passwd"), PASSWD_FILE)
         .context("failed to write /etc/passwd in the image")?;
     fs::write(root.join("etc/group"), GROUP_FILE)
         .context("failed to write /etc/group in the image")?;
+
     fs::copy(BUSYBOX, root.join("bin/busybox"))
         .with_context(|| format!("failed to copy {BUSYBOX}"))?;
     let applets = process::capture(Command::new(BUSYBOX).arg("--list"))?;
+    // BusyBox selects the applet by the name under which it is run.
     for applet in applets.lines().filter(|applet| *applet != "busybox") {
         let link = root.join("bin").join(applet);
         symlink("busybox", &link)
@@ -59,12 +62,15 @@ fn import(lab: &Lab, node: &str, root: &Path) -> Result<()> {
     pack.args(["--create", "--directory"]).arg(root).arg(".").stdout(Stdio::piped());
     let mut child = pack.spawn().context("failed to run tar")?;
     let archive = child.stdout.take().context("tar stdout is not piped")?;
+
     let args = ["image", "import", "--change", "CMD [\"sh\"]", "-", IMAGE_TAGS[0]];
     let imported = process::run(lab.node_command(node, &args)?.stdin(archive));
+    // A failure of tar is reported first, because it also makes the import fail.
     if !child.wait().context("failed to wait for tar")?.success() {
         bail!("tar failed to archive {}", root.display());
     }
     imported?;
+
     for name in &IMAGE_TAGS[1..] {
         process::run(&mut lab.node_command(node, &["image", "tag", IMAGE_TAGS[0], name])?)?;
     }

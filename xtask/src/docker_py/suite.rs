@@ -41,11 +41,13 @@ impl Suite {
         if ready_marker.exists() {
             return Ok(suite);
         }
+
         if dir.exists() {
             fs::remove_dir_all(dir).context("failed to clean up after an interrupted run")?;
         }
         fs::create_dir_all(dir).with_context(|| format!("failed to create {}", dir.display()))?;
         python::create_venv(&suite.venv_dir(), &PACKAGES)?;
+
         let fetch = [
             "download",
             "--quiet",
@@ -57,10 +59,13 @@ impl Suite {
             TESTS_RELEASE,
         ];
         process::run(python::pip(&suite.venv_dir()).args(fetch).current_dir(dir))?;
+
         let mut unpack = Command::new("tar");
         unpack.args(["-xzf", "docker-7.0.0.tar.gz", "--strip-components=1"]);
         unpack.args(["docker-7.0.0/tests", "docker-7.0.0/pytest.ini"]);
         process::run(unpack.current_dir(dir))?;
+
+        // The marker is written last, so that an interrupted download starts over.
         fs::write(&ready_marker, "")
             .with_context(|| format!("failed to write {}", ready_marker.display()))?;
         Ok(suite)
@@ -77,11 +82,13 @@ impl Suite {
         if home.exists() {
             fs::remove_dir_all(&home).context("failed to remove the test home directory")?;
         }
+
         // Without this config file, the library writes its data to the current directory.
         fs::create_dir_all(home.join(".docker"))
             .context("failed to create the test home directory")?;
         fs::write(home.join(".docker/config.json"), "{}")
             .context("failed to write the Docker config file")?;
+
         let mut pytest = Command::new(self.venv_dir().join("bin/pytest"));
         pytest.args(["-q", "-rA", "--tb=short", "--timeout", TIMEOUT_SECONDS]);
         pytest.args(tests.iter().map(|test| format!("tests/integration/{test}")));
@@ -89,6 +96,7 @@ impl Suite {
         pytest.env("DOCKER_TEST_API_VERSION", API_VERSION).env("HOME", home);
         // pytest truncates failure reasons to the terminal width.
         pytest.env("COLUMNS", "400");
+
         // Ignore the exit status, which is nonzero if any test fails.
         let output = pytest.current_dir(&self.dir).output().context("failed to run pytest")?;
         let stdout = String::from_utf8_lossy(&output.stdout);
@@ -100,23 +108,32 @@ impl Suite {
 
 /// Returns the tests that pytest's summary does not report as passed. A teardown error is also a failure.
 fn parse_failures(tests: &[String], stdout: &str) -> Vec<String> {
-    let (mut passed, mut failed) = (BTreeSet::new(), BTreeMap::new());
+    let mut passed = BTreeSet::new();
+    let mut failed = BTreeMap::new();
     for line in stdout.lines() {
         let Some((outcome, rest)) = line.split_once(" tests/integration/") else { continue };
         let (test, reason) = rest.split_once(" - ").unwrap_or((rest, ""));
         match outcome {
             // XPASS: the test passed although it is marked as an expected failure.
-            "PASSED" | "XPASS" => drop(passed.insert(test)),
-            "FAILED" | "ERROR" => drop(failed.insert(test, reason)),
+            "PASSED" | "XPASS" => {
+                passed.insert(test);
+            }
+            "FAILED" | "ERROR" => {
+                failed.insert(test, reason);
+            }
             _ => {}
         }
     }
-    let describe = |test: &String| match failed.get(test.as_str()) {
-        Some(reason) => Some(format!("{test}: {reason}")),
-        None if passed.contains(test.as_str()) => None,
-        None => Some(format!("{test}: not run")),
-    };
-    tests.iter().filter_map(describe).collect()
+
+    let mut failures = Vec::new();
+    for test in tests {
+        if let Some(reason) = failed.get(test.as_str()) {
+            failures.push(format!("{test}: {reason}"));
+        } else if !passed.contains(test.as_str()) {
+            failures.push(format!("{test}: not run"));
+        }
+    }
+    failures
 }
 
 #[cfg(test)]

@@ -19,17 +19,21 @@ const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<PathBuf> {
     let root = tree.create_system_root("debian-root")?;
     fs::create_dir_all(root.join("DEBIAN"))?;
+
     let architecture = tree.architecture.debian_name();
     let glibc = glibc::required(tree.architecture, &tree.root.join("bin"))?;
     let control = control_file(&options.package_version(), architecture, glibc);
     fs::write(root.join("DEBIAN/control"), control)?;
+    // dpkg preserves local changes to a conffile during an upgrade.
     fs::write(root.join("DEBIAN/conffiles"), format!("/{UFW_PROFILE_PATH}\n"))?;
+
     for name in SCRIPTS {
         let to = root.join("DEBIAN").join(name);
         fs::copy(workspace::root().join("deploy/debian").join(name), &to)?;
         fs::set_permissions(&to, fs::Permissions::from_mode(0o755))?;
     }
     fs::copy(workspace::root().join("deploy/debian/triggers"), root.join("DEBIAN/triggers"))?;
+
     let package = output.join(format!("swarmd_{}_{architecture}.deb", options.version));
     let mut dpkg = Command::new("dpkg-deb");
     // Every dpkg supports gzip. At level 0, the archive is not compressed.

@@ -96,6 +96,7 @@ impl Options {
                 _ => handle_extra(flag, value)?,
             }
         }
+
         options.formats.sort();
         options.formats.dedup();
         Ok(options)

@@ -14,10 +14,12 @@ use crate::{process, workspace};
 pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<PathBuf> {
     let root = tree.create_system_root("rpm-root")?;
     let name = format!("swarmd-{}-1.{}.rpm", options.version, tree.architecture);
+    // RPM's notation for the payload: `w`, the level, and the I/O type. `ufdio` is uncompressed.
     let payload = match options.compression {
         0 => "w.ufdio".to_owned(),
         level => format!("w{level}.gzdio"),
     };
+
     let mut rpmbuild = Command::new("rpmbuild");
     rpmbuild.args(["-bb", "--quiet", "--target", &format!("{}-linux", tree.architecture)]);
     for definition in [
@@ -30,6 +32,7 @@ pub fn build(tree: &InstallTree, output: &Path, options: &Options) -> Result<Pat
     ] {
         rpmbuild.arg("--define").arg(definition);
     }
+
     process::capture(rpmbuild.arg(workspace::root().join("deploy/rpm/swarmd.spec")))?;
     let package = output.join(name);
     fs::metadata(&package).context("rpmbuild did not create the package")?;

@@ -49,10 +49,12 @@ impl InstallTree {
         let name = format!("swarm-{}-{architecture}", options.version);
         let symbols = staging.join(format!("{name}-debug"));
         let tree = InstallTree { architecture, root: staging.join(name), symbols };
+
         for binary in workspace::metadata()?.binaries {
             tree.add_binary(&binaries.dir, &binary, options.formats.contains(&Format::Tar))?;
         }
         tree.add_docs(&binaries.host_swarmctl)?;
+
         let deploy = workspace::root().join("deploy");
         for unit in fs::read_dir(deploy.join("systemd"))? {
             let unit = unit?;
@@ -64,6 +66,7 @@ impl InstallTree {
         }
         tree.copy(&deploy.join(INSTALLER), INSTALLER)?;
         tree.copy(&workspace::root().join("LICENSE"), "share/doc/swarm/LICENSE")?;
+
         // File modes must not depend on the caller's umask.
         process::capture(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(&tree.root))?;
         Ok(tree)
@@ -76,10 +79,13 @@ impl InstallTree {
         process::capture(Command::new("mkdir").args(["-m", "0755"]).arg(&root))?;
         process::capture(Command::new("cp").args(["-a", "--link"]).args([&self.root, &usr]))?;
         fs::remove_file(usr.join(INSTALLER))?;
+
         for (name, path) in FIREWALL_FILES {
             let paths = [usr.join("share/swarm").join(name), root.join(path)];
             process::capture(Command::new("install").args(["-D", "-m", "0644"]).args(paths))?;
         }
+
+        // The units name the prefix of the tar archive, but packages install to `/usr`.
         for unit in fs::read_dir(usr.join(UNIT_DIR))? {
             // sed replaces the hard link, so the file in the tree is not modified.
             let mut sed = Command::new("sed");
@@ -94,6 +100,7 @@ impl InstallTree {
         if !built.is_file() {
             bail!("{} not found: omit --bin-dir to build it", built.display());
         }
+
         let installed = self.prepare_path(&format!("bin/{name}"))?;
         let mut strip = self.architecture.tool("objcopy");
         if save_symbols {
@@ -101,6 +108,7 @@ impl InstallTree {
             let debug = self.symbols.join(format!("{name}.debug"));
             let mut extract = self.architecture.tool("objcopy");
             process::capture(extract.arg("--only-keep-debug").args([&built, &debug]))?;
+            // The link lets a debugger find the symbols of the stripped binary.
             strip.arg(format!("--add-gnu-debuglink={}", debug.display()));
         }
         process::capture(strip.arg("--strip-all").args([&built, &installed])).map(drop)
@@ -112,6 +120,7 @@ impl InstallTree {
             let script = process::capture(Command::new(swarmctl).args(["completion", shell]))?;
             fs::write(self.prepare_path(path)?, script)?;
         }
+
         let pages = self.root.join(MAN_DIR);
         fs::create_dir_all(&pages)?;
         process::capture(Command::new(swarmctl).arg("manual").arg(&pages)).map(drop)

@@ -30,8 +30,10 @@ fn attempt(peer: SocketAddr, host: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&peer, ATTEMPT_TIMEOUT)?;
     stream.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
     stream.write_all(format!("GET / HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes())?;
+
     let mut response = Vec::new();
     match stream.take(MAX_RESPONSE_SIZE).read_to_end(&mut response) {
+        // On Unix, an expired read timeout is reported as `WouldBlock`.
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             bail!("timed out waiting for a response")
         }

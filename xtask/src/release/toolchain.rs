@@ -58,6 +58,7 @@ pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<Pa
         process::run(&mut command)?;
         return profile.bin_dir(None);
     }
+
     let target = format!("{architecture}-unknown-linux-gnu");
     let linker = format!("CARGO_TARGET_{}_LINKER", target.to_uppercase().replace('-', "_"));
     command.env(linker, install_gcc(architecture)?);
@@ -73,6 +74,7 @@ pub fn build_static_swarmctl(architecture: Architecture, profile: Profile) -> Re
     let target = format!("{architecture}-unknown-linux-musl");
     let mut command = cargo_build("zigbuild", profile);
     command.args(["--package", "swarm-ctl", "--bin", "swarmctl"]);
+
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let dirs = [install_zig()?].into_iter().chain(std::env::split_paths(&inherited));
     command.env("PATH", std::env::join_paths(dirs)?);

@@ -43,11 +43,13 @@ impl CargoTool {
         if self.is_installed() {
             return Ok(());
         }
+
         match conda::install(&format!("{}={}", self.package(), self.version), &self.root()) {
             Ok(()) if self.is_installed() => return Ok(()),
             Ok(()) => println!("setup: conda-forge's {} does not run here", self.package()),
             Err(error) => println!("setup: {error:#}"),
         }
+
         // A debug build compiles three times faster and is fast enough.
         let mut install = cargo();
         install.args(["install", "--quiet", "--locked", "--debug", "--force"]);

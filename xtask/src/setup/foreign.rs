@@ -41,6 +41,7 @@ impl ForeignPackages {
             fs::remove_dir_all(&partial).context("failed to remove an interrupted download")?;
         }
         fs::create_dir_all(&partial)?;
+
         println!("setup: downloading {} for {}", packages.join(", "), self.architecture);
         let mut download = self.command("apt-get");
         process::capture(download.arg("download").args(packages).current_dir(&partial))?;

@@ -34,8 +34,10 @@ pub fn block_service_starts() -> Result<PolicyGuard> {
     if path.exists() && !fs::read_to_string(path).is_ok_and(|text| text.contains(MARKER)) {
         return Ok(PolicyGuard { remove_on_drop: false });
     }
+
     fs::write(path, script(std::process::id()))
         .with_context(|| format!("failed to write {POLICY_PATH}"))?;
+    // From here on, an error removes the policy again.
     let guard = PolicyGuard { remove_on_drop: true };
     let executable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(path, executable)
@@ -53,6 +55,7 @@ pub fn disable_services(packages: &[&str]) {
     if !process::is_installed("systemctl") {
         return;
     }
+
     for package in packages {
         let unit = format!("{package}.service");
         let unit_dirs = ["/lib/systemd/system", "/usr/lib/systemd/system"];

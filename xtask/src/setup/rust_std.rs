@@ -15,11 +15,13 @@ pub fn select_target(cargo: &mut Command, target: &str) -> Result<()> {
     if is_installed(target)? {
         return Ok(());
     }
+
     let mut rustup = Command::new("rustup");
     rustup.args(["target", "add", target]).current_dir(workspace::root());
     if process::succeeds(&mut rustup) && is_installed(target)? {
         return Ok(());
     }
+
     println!("setup: rustup cannot install {target}; building the standard library from source");
     cargo.arg("-Zbuild-std").env("RUSTC_BOOTSTRAP", "1");
     // Cargo has no other setting for sources outside of the toolchain's directory.

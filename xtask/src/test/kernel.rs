@@ -37,8 +37,8 @@ const FEATURES: &[Feature] = &[
         name: "legacy iptables",
         filter: "package(swarm-overlay-net) & test(reports_legacy_iptables_chains)",
         probe: || {
-            let has_tables = || exists("/proc/net/ip_tables_names");
-            has_tables() || process::succeeds(Command::new("modprobe").args(["-n", "ip_tables"]))
+            exists("/proc/net/ip_tables_names")
+                || process::succeeds(Command::new("modprobe").args(["-n", "ip_tables"]))
         },
     },
     Feature {

@@ -32,11 +32,13 @@ pub fn run(host_bin_dir: &Path) -> Result<()> {
     if !process::is_installed(EMULATOR) {
         setup::install(&["qemu-system-arm"])?;
     }
+
     let directory = workspace::metadata()?.target_dir.join("vm/arm64");
     let options = Options { compression: 1, formats: vec![Format::Tar], ..Options::default() };
     let release = options.create_output(&directory.join("release"))?;
     let swarmctl = host_bin_dir.join("swarmctl");
     release::build(&[Architecture::Aarch64], Profile::Dev, &swarmctl, &release, &options)?;
+
     let system = directory.join("system");
     if !system.exists() {
         fetch_system(&system)?;
@@ -45,9 +47,11 @@ pub fn run(host_bin_dir: &Path) -> Result<()> {
     if !armhf.exists() {
         ForeignPackages::fetch_lists("armhf")?.extract(&["busybox-static"], &armhf)?;
     }
+
     let mut pack = Command::new("sh");
     pack.current_dir(workspace::root()).arg("tests/vm/arm64/pack.sh");
     process::run(pack.args([&release, &system, &armhf, &directory]))?;
+
     let result = machine::run_emulator(emulator(&directory));
     fs::remove_file(directory.join("initramfs")).context("failed to remove the initramfs")?;
     result

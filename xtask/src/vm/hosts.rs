@@ -68,7 +68,9 @@ pub fn run_on(package: &Path, bin_dir: &Path, pause: bool) -> Result<()> {
     let cluster = Cluster { network, servers, bin_dir: bin_dir.into(), package: package.into() };
 
     let outcome = run_checks(&cluster, &report);
-    cluster.servers.iter().for_each(Server::save_journal);
+    for server in &cluster.servers {
+        server.save_journal();
+    }
     println!("\nlogs: {}", cluster.network.directory.display());
     report.finish().and(outcome)
 }
@@ -96,6 +98,7 @@ fn run_checks(cluster: &Cluster, report: &Report) -> Result<()> {
     probes::check_traffic(cluster, report, "without a firewall");
     report.require("ufw blocks other ports", || cluster.enable_firewall())?;
     probes::check_traffic(cluster, report, "under ufw");
+
     systemd::check(cluster, report);
     for server in &cluster.servers {
         outage::reboot(cluster, server, report)?;

@@ -30,6 +30,7 @@ fn unpack_current(directory: &Path) -> Result<PathBuf> {
     if unpacked.is_dir() {
         return Ok(unpacked);
     }
+
     let partial = directory.join("partial");
     if partial.exists() {
         fs::remove_dir_all(&partial).context("failed to remove an interrupted kernel download")?;

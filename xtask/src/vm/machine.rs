@@ -78,6 +78,7 @@ pub fn add_boot_options(command: &mut Command, directory: &Path) {
 /// Prints the console output until the VM exits or times out.
 fn collect_results(mut machine: Child) -> Result<Results> {
     let console = machine.stdout.take().context("the emulator's output is not piped")?;
+    // A pipe cannot be read with a timeout, so a thread forwards the lines to a channel.
     let (sender, lines) = mpsc::channel();
     let reader = std::thread::spawn(move || {
         for line in BufReader::new(console).split(b'\n').map_while(Result::ok) {
@@ -86,12 +87,14 @@ fn collect_results(mut machine: Child) -> Result<Results> {
             }
         }
     });
+
     let deadline = Instant::now() + TIMEOUT;
     let mut results = Results::default();
     while let Ok(line) = lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
         println!("{line}");
         results.record(&line);
     }
+
     // The VM has either exited already or timed out.
     let _ = machine.kill();
     machine.wait().context("failed to wait for the emulator")?;

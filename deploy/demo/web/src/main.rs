@@ -44,14 +44,16 @@ struct Settings {
 
 impl Settings {
     fn from_environment() -> Self {
-        let var = |name: &str, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
-        let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname");
+        let hostname = match std::fs::read_to_string("/proc/sys/kernel/hostname") {
+            Ok(name) => name.trim().to_owned(),
+            Err(_) => "unknown".to_owned(),
+        };
         Self {
-            task: var("TASK_NAME", "unknown"),
-            node: var("NODE_NAME", "unknown"),
-            hostname: hostname.map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned()),
-            redis_address: var("REDIS", "redis:6379"),
-            secret_file: var("SECRET_FILE", "/run/secrets/web_secret"),
+            task: var_or("TASK_NAME", "unknown"),
+            node: var_or("NODE_NAME", "unknown"),
+            hostname,
+            redis_address: var_or("REDIS", "redis:6379"),
+            secret_file: var_or("SECRET_FILE", "/run/secrets/web_secret"),
         }
     }
 
@@ -62,6 +64,10 @@ impl Settings {
             Err(error) => format!("failed to read {}: {error}", self.secret_file),
         }
     }
+}
+
+fn var_or(name: &str, default: &str) -> String {
+    env::var(name).unwrap_or_else(|_| default.to_owned())
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -86,8 +92,10 @@ async fn serve() -> io::Result<()> {
     // PID 1 only receives signals for which it has installed a handler.
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+
     let listener = TcpListener::bind(("0.0.0.0", PORT)).await?;
     println!("task {} on node {} listening on port {PORT}", settings.task, settings.node);
+
     let shutdown = GracefulShutdown::new();
     loop {
         let accepted = tokio::select! {
@@ -97,6 +105,7 @@ async fn serve() -> io::Result<()> {
         };
         // Ignore clients that disconnect before they are accepted.
         let Ok((stream, _)) = accepted else { continue };
+
         let settings = settings.clone();
         let service = service_fn(move |request| handle_request(settings.clone(), request));
         let connection = hyper::server::conn::http1::Builder::new()
@@ -110,6 +119,7 @@ async fn serve() -> io::Result<()> {
             }
         });
     }
+
     println!("task {} shutting down", settings.task);
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, shutdown.shutdown()).await;
     Ok(())
@@ -125,6 +135,7 @@ async fn handle_request(
         (&Method::GET, path) => (StatusCode::NOT_FOUND, format!("not found: {path}\n")),
         (method, _) => (StatusCode::METHOD_NOT_ALLOWED, format!("method {method} not allowed\n")),
     };
+
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -141,6 +152,7 @@ async fn render_page(settings: &Settings) -> (StatusCode, String) {
             (StatusCode::SERVICE_UNAVAILABLE, reason)
         }
     };
+
     let Settings { task, node, hostname, .. } = settings;
     let secret = settings.describe_secret().await;
     let text = format!(
@@ -155,13 +167,15 @@ async fn run_health_check() -> io::Result<()> {
         let mut stream = TcpStream::connect(("127.0.0.1", PORT)).await?;
         let request = "GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         stream.write_all(request.as_bytes()).await?;
+
         let mut response = Vec::new();
         stream.take(4096).read_to_end(&mut response).await?;
         Ok::<_, io::Error>(response)
     };
+
     let response = tokio::time::timeout(HEALTH_CHECK_TIMEOUT, probe).await??;
-    match response.starts_with(b"HTTP/1.1 200 ") {
-        true => Ok(()),
-        false => Err(io::Error::other("/healthz did not return status 200")),
+    if !response.starts_with(b"HTTP/1.1 200 ") {
+        return Err(io::Error::other("/healthz did not return status 200"));
     }
+    Ok(())
 }

@@ -19,10 +19,12 @@ pub async fn increment(address: &str, key: &str) -> io::Result<i64> {
     let request = async {
         let mut stream = BufReader::new(TcpStream::connect(address).await?);
         stream.write_all(&encode_command(&["INCR", key])).await?;
+
         let mut line = String::new();
         (&mut stream).take(MAX_RESPONSE_BYTES).read_line(&mut line).await?;
         parse_integer(&line)
     };
+
     match tokio::time::timeout(TIMEOUT, request).await {
         Ok(result) => result,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no response within 2s")),

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 
 use crate::lab::Host;
 
@@ -53,13 +53,18 @@ impl CpuMeter {
 fn stat_file(host: &Host) -> Result<PathBuf> {
     let pid = host.pid.with_context(|| format!("swarmd is not running on {}", host.name))?;
     let cgroups = read(Path::new(&format!("/proc/{pid}/cgroup")))?;
-    let daemon = cgroups.lines().find_map(|line| line.strip_prefix("0::/"));
-    let find = |cgroup: &Path| {
-        let mut files = UNIFIED_ROOTS.iter().map(|r| Path::new(r).join(cgroup).join("cpu.stat"));
-        files.find(|file| file.exists())
-    };
-    let file = daemon.and_then(|path| Path::new(path).parent()).and_then(find);
-    file.context("measuring CPU time requires the unified cgroup hierarchy")
+
+    // In `/proc/PID/cgroup`, the line of the unified hierarchy has ID 0 and no controllers.
+    let daemon_cgroup = cgroups.lines().find_map(|line| line.strip_prefix("0::/"));
+    if let Some(host_cgroup) = daemon_cgroup.and_then(|path| Path::new(path).parent()) {
+        for root in UNIFIED_ROOTS {
+            let file = Path::new(root).join(host_cgroup).join("cpu.stat");
+            if file.exists() {
+                return Ok(file);
+            }
+        }
+    }
+    bail!("measuring CPU time requires the unified cgroup hierarchy")
 }
 
 fn read_usage(path: &Path) -> Result<f64> {

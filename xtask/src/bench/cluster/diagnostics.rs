@@ -20,12 +20,20 @@ pub fn measure_doctor(system: &dyn System, report: &mut Report) -> Result<()> {
     // The exit status is ignored, because findings make it non-zero.
     let output = command.output().context("failed to run swarmctl doctor")?;
     add(report, "doctor: duration", "s", start.elapsed().as_secs_f64());
+
     let diagnosis: Value = serde_json::from_slice(&output.stdout).with_context(|| {
         format!("swarmctl doctor failed: {}", String::from_utf8_lossy(&output.stderr).trim())
     })?;
+
+    // Each node has a list of findings, and so does the cluster as a whole.
     let nodes = diagnosis["Nodes"].as_array().into_iter().flatten();
-    let lists = nodes.chain([&diagnosis]).filter_map(|part| part["Findings"].as_array());
-    let findings: Vec<String> = lists.flatten().map(Value::to_string).collect();
+    let mut findings = Vec::new();
+    for part in nodes.chain([&diagnosis]) {
+        if let Some(list) = part["Findings"].as_array() {
+            findings.extend(list.iter().map(Value::to_string));
+        }
+    }
+
     summarize(report, "doctor: findings", &findings);
     Ok(())
 }

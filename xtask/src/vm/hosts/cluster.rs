@@ -56,7 +56,7 @@ impl Cluster {
 
     /// Returns the machine other than `server`.
     pub fn peer(&self, server: &Server) -> &Server {
-        &self.servers[usize::from(server.number == 1)]
+        if server.number == 1 { self.worker() } else { self.manager() }
     }
 
     /// Runs `action` for both machines in parallel.
@@ -70,8 +70,14 @@ impl Cluster {
 
     /// Boots both machines and starts their NFS servers.
     pub fn boot(&self) -> Result<()> {
-        self.servers.iter().try_for_each(Server::power_on)?;
-        self.servers.iter().try_for_each(Server::wait_for_boot)?;
+        // Both are powered on before the first wait, so that they boot in parallel.
+        for server in &self.servers {
+            server.power_on()?;
+        }
+        for server in &self.servers {
+            server.wait_for_boot()?;
+        }
+
         self.on_both(|server| server.run(START_NFS_SERVER).map(drop))
     }
 
@@ -98,8 +104,12 @@ impl Cluster {
         let root = workspace::root();
         self.load_image("deploy/demo/busybox.sh", &[self.manager(), self.worker()])?;
         self.load_image("tests/images/postgres.sh", &[self.worker()])?;
+
         let probe = root.join("tests/vm/hosts/probe.sh");
-        self.servers.iter().try_for_each(|server| server.upload(&probe))?;
+        for server in &self.servers {
+            server.upload(&probe)?;
+        }
+
         let stack = root.join("tests/vm/hosts/stack.yaml");
         process::run(self.swarmctl("stack deploy shop -c").arg(stack))
     }
@@ -107,23 +117,29 @@ impl Cluster {
     /// Enables ufw with its default policies, and checks that it filters.
     pub fn enable_firewall(&self) -> Result<()> {
         self.on_both(|server| {
-            let reaches_nfs = || {
-                let mut connect = self.network.command_with_timeout(5, "bash");
-                process::succeeds(
-                    connect.arg("-c").arg(format!(":</dev/tcp/{}/2049", server.address)),
-                )
-            };
-            ensure!(reaches_nfs(), "the NFS port of {} is closed without ufw", server.name);
+            ensure!(
+                self.reaches_nfs(server),
+                "the NFS port of {} is closed without ufw",
+                server.name
+            );
             server.run(ENABLE_UFW)?;
-            ensure!(!reaches_nfs(), "the NFS port of {} is open under ufw", server.name);
+            ensure!(!self.reaches_nfs(server), "the NFS port of {} is open under ufw", server.name);
             Ok(())
         })
+    }
+
+    /// Returns whether the workstation can connect to the NFS port of `server`.
+    fn reaches_nfs(&self, server: &Server) -> bool {
+        // Bash opens a TCP connection for a redirection from `/dev/tcp/HOST/PORT`.
+        let mut connect = self.network.command_with_timeout(5, "bash");
+        process::succeeds(connect.arg("-c").arg(format!(":</dev/tcp/{}/2049", server.address)))
     }
 
     /// Uninstalls the worker while it runs containers, and checks that only its data remains.
     pub fn remove_worker(&self) -> Result<()> {
         process::run(&mut self.swarmctl("node rm --force --uninstall vm2"))?;
         self.wait_for_nodes(&["vm1 Ready Active"])?;
+
         let remains = self.worker().run(LIST_REMAINS)?;
         ensure!(remains.is_empty(), "the worker still has:\n{remains}");
         let data = self.worker().run("find /var/lib/swarmd -name PG_VERSION")?;
@@ -143,10 +159,12 @@ impl Cluster {
     fn load_image(&self, script: &str, servers: &[&Server]) -> Result<()> {
         let archive = self.network.directory.join("image.tar");
         process::capture(Command::new("sh").arg(workspace::root().join(script)).arg(&archive))?;
-        servers.iter().try_for_each(|server| {
+
+        for server in servers {
             server.upload(&archive)?;
-            server.run("swarmctl image load -i /srv/image.tar; rm /srv/image.tar").map(drop)
-        })
+            server.run("swarmctl image load -i /srv/image.tar; rm /srv/image.tar")?;
+        }
+        Ok(())
     }
 
     fn wait_for_nodes(&self, expected: &[&str]) -> Result<()> {

@@ -45,15 +45,18 @@ impl Writer {
     /// Starts the session and waits for its first commits.
     pub fn start(cluster: &Cluster) -> Result<Self> {
         query(cluster, "INSERT INTO volatile VALUES (1)")?;
+
         let input = cluster.network.directory.join("writer.sql");
         fs::write(&input, WRITE_LOOP)?;
         let log = cluster.network.directory.join("commits.log");
         let output = File::options().create(true).append(true).open(&log)?;
         let earlier = fs::read_to_string(&log)?.split_whitespace().count();
+
         let mut command = connect(cluster, cluster.network.command("psql"));
         command.arg("--file").arg(input).stdout(output).stderr(Stdio::null());
         let session = Background(command.spawn().context("failed to start psql")?);
         let writer = Self { _session: session, log, earlier };
+
         eventually(|| {
             let commits = writer.acknowledged()?.len() - writer.earlier;
             ensure!(commits >= MIN_COMMITS, "only {commits} commits were acknowledged");

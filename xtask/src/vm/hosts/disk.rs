@@ -39,17 +39,22 @@ impl Image {
 pub fn fetch(cache: &Path) -> Result<Image> {
     let kernel = kernel::fetch(cache)?;
     let script = workspace::root().join(SCRIPT);
+
     let mut hasher = DefaultHasher::new();
-    (fs::read(&script).context("failed to read the image script")?, &kernel).hash(&mut hasher);
+    fs::read(&script).context("failed to read the image script")?.hash(&mut hasher);
+    kernel.hash(&mut hasher);
     let stamp = format!("{:016x}", hasher.finish());
+
     let directory = cache.join("image");
     if fs::read_to_string(directory.join(STAMP)).is_ok_and(|stored| stored == stamp) {
         return Ok(Image(directory));
     }
+
     if !process::is_installed("mmdebstrap") || !process::is_installed("mke2fs") {
         setup::install(&["mmdebstrap", "e2fsprogs"])?;
     }
     workspace::create_empty_dir(&directory)?;
+
     let (release, mirror) = apt::debian_repository()?;
     let mut build = Command::new("sh");
     process::run(build.arg(script).arg(kernel).args([mirror, release]).arg(&directory))?;

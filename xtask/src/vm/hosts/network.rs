@@ -47,6 +47,7 @@ impl Network {
     /// Creates the namespace. `key` is the SSH key for the machines.
     pub fn create(directory: &Path, key: &Path) -> Result<Self> {
         write_ssh_wrapper(directory, key)?;
+
         let log = directory.join(REQUEST_LOG);
         let mut command = killed_with_parent("unshare");
         command.args(["--net", "sh", "-ec", SETUP]).current_dir(directory);
@@ -54,7 +55,9 @@ impl Network {
             .stdout(Stdio::piped())
             .stderr(File::options().create(true).append(true).open(&log)?);
         let mut server = Background(command.spawn().context("failed to run unshare")?);
+
         let output = server.0.stdout.take().context("the output of unshare is not piped")?;
+        // The script prints `ready` after the setup, and exits without output at the first error.
         let is_ready = BufReader::new(output).lines().next().is_some();
         ensure!(is_ready, "failed to create the network: {}", fs::read_to_string(log)?.trim());
         Ok(Self { external_server: server, directory: directory.to_owned() })
@@ -119,6 +122,7 @@ fn write_ssh_wrapper(directory: &Path, key: &Path) -> Result<()> {
         directory.display()
     );
     fs::write(&config, settings)?;
+
     fs::create_dir(directory.join("bin"))?;
     let wrapper = directory.join("bin/ssh");
     fs::write(

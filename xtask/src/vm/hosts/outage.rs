@@ -11,10 +11,12 @@ use super::server::Server;
 /// Reboots the machine. Its containers must stop gracefully and return.
 pub fn reboot(cluster: &Cluster, server: &Server, report: &Report) -> Result<()> {
     let outage = Outage::begin(cluster, server, report, format!("reboot of {}", server.name))?;
+    // Discard earlier requests, so that only those of the stop handlers remain.
     cluster.network.take_requests()?;
     report.require(&outage.name("the machine shuts down"), || server.shut_down())?;
     outage.check_stop_handlers(&cluster.network.take_requests()?);
     outage.recover()?;
+
     report.check(&outage.name("the database did not crash"), || {
         ensure!(!database::has_crashed(cluster)?, "the database ran crash recovery");
         Ok(())
@@ -28,6 +30,7 @@ pub fn cut_power(cluster: &Cluster, server: &Server, report: &Report) -> Result<
     let outage = Outage::begin(cluster, server, report, title)?;
     server.cut_power();
     outage.recover()?;
+
     report.check(&outage.name("the database crashed only if it ran there"), || {
         let has_crashed = database::has_crashed(cluster)?;
         ensure!(has_crashed == (server.name == cluster.worker().name), "crashed: {has_crashed}");
@@ -71,14 +74,17 @@ impl<'a> Outage<'a> {
             ensure!(requests.contains(&expected), "expected {expected}, but got {requests:?}");
             Ok(())
         };
+
         for probe in Probe::ALL {
             let signal = probe.signal();
             let name = self.name(&format!("the {probe:?} container handles {signal} with egress"));
             report.check(&name, || was_reported(probe, &format!("signal={signal}")));
         }
+
         report.check(&self.name("a stopping task reaches the other task of its service"), || {
             was_reported(Probe::Web, &format!("peer={}", Probe::Web.name(peer)))
         });
+
         report.check(&self.name("a stop handler writes to its NFS volume"), || {
             let content = peer.run(&format!("cat /srv/share/{}", Probe::Nfs.name(server)))?;
             ensure!(content == Probe::Nfs.signal(), "the file contains {content:?}");
@@ -91,6 +97,7 @@ impl<'a> Outage<'a> {
         let Self { cluster, server, report, .. } = *self;
         server.power_on()?;
         report.require(&self.name("the machine boots"), || server.wait_for_boot())?;
+
         report.check(&self.name("both nodes are ready"), || cluster.wait_until_ready());
         probes::check_traffic(cluster, report, &self.title);
         report.check(&self.name("no acknowledged row is lost"), || self.writer.verify(cluster));

@@ -63,8 +63,10 @@ impl Probe {
         eventually(|| {
             let url = format!("http://{}/cgi-bin/status", self.address(server));
             let status = cluster.network.get(&url)?;
-            let has = |field| status.split_whitespace().any(|actual| actual == field);
-            ensure!(expected.split(' ').all(has), "expected {expected}, but got {status}");
+            let has_all_fields = expected
+                .split(' ')
+                .all(|field| status.split_whitespace().any(|actual| actual == field));
+            ensure!(has_all_fields, "expected {expected}, but got {status}");
             Ok(status)
         })
     }
@@ -83,21 +85,24 @@ fn start_on(server: &Server, nfs_server: &Server) -> Result<()> {
         swarmctl volume create -o type=nfs -o o=addr={},nfsvers=4 -o device=:/srv/share share",
         nfs_server.address
     ))?;
+
     let lan_address = Probe::Ipvlan.address(server);
     let containers = [
         (Probe::Bridge, "--restart always --network static --ip 172.30.0.2 -p 8081:80".to_owned()),
         (Probe::Ipvlan, format!("--restart unless-stopped --network lan --ip {lan_address}")),
         (Probe::Nfs, "--restart always -v share:/share -p 8082:80".to_owned()),
     ];
-    containers.iter().try_for_each(|(probe, flags)| {
-        let (name, signal) = (probe.name(server), probe.signal());
+    for (probe, flags) in containers {
+        let name = probe.name(server);
+        let signal = probe.signal();
         let script = format!(
             "swarmctl run -d --name {name} -e NAME={name} --stop-signal {signal} --stop-timeout 60 \
              -m {MEMORY_LIMIT} --pids-limit {PIDS_LIMIT} -v /srv/probe.sh:/probe.sh:ro {flags} \
              busybox sh /probe.sh"
         );
-        server.run(&script).map(drop)
-    })
+        server.run(&script)?;
+    }
+    Ok(())
 }
 
 /// Returns the status of every probe on a machine.

@@ -39,6 +39,7 @@ impl Report {
                 self.passed.set(self.passed.get() + 1);
                 return result;
             };
+
             println!("FAIL [{elapsed:4} s] {name}: {error:#}");
             self.failed.set(self.failed.get() + 1);
             if !self.pause_and_ask_for_retry() {
@@ -49,7 +50,8 @@ impl Report {
 
     /// Prints the totals. Fails if a check has failed, even if its retry passed.
     pub fn finish(&self) -> Result<()> {
-        let (passed, failed) = (self.passed.get(), self.failed.get());
+        let passed = self.passed.get();
+        let failed = self.failed.get();
         let elapsed = self.start.elapsed().as_secs();
         println!("vm: {passed} checks passed, {failed} failed in {elapsed} s");
         ensure!(failed == 0, "{failed} checks failed");

@@ -33,10 +33,16 @@ pub struct Server {
 impl Server {
     /// Creates a machine that is powered off.
     pub fn create(network: &Arc<Network>, image: &Image, number: u8) -> Result<Self> {
-        let (name, address) = (format!("vm{number}"), format!("192.0.2.1{number}"));
-        let (network, kernel) = (Arc::clone(network), image.kernel());
-        let server =
-            Self { network, kernel, cpus: 1, emulator: Mutex::default(), number, name, address };
+        let server = Self {
+            network: Arc::clone(network),
+            kernel: image.kernel(),
+            cpus: 1,
+            emulator: Mutex::default(),
+            number,
+            name: format!("vm{number}"),
+            address: format!("192.0.2.1{number}"),
+        };
+
         let mut copy = Command::new("cp");
         process::capture(copy.arg("--sparse=always").arg(image.disk()).arg(server.file("disk")))?;
         Ok(server)
@@ -57,18 +63,22 @@ impl Server {
         } else {
             command.args(["-accel", "tcg"]);
         }
+
         command.args(["-smp", &self.cpus.to_string()]);
         command.args(["-m", "2048", "-nodefaults", "-display", "none"]);
         command.args(["-no-reboot", "-serial", "stdio", "-device", "virtio-rng-pci"]);
         command.arg("-kernel").arg(&self.kernel);
         command.arg("-append").arg(format!("{KERNEL_PARAMETERS} systemd.hostname={name}"));
+
         // This machine's page cache survives the emulator, so it can serve as the disk without being flushed.
         let disk = format!("file={},format=raw,cache=unsafe", self.file("disk").display());
         command.args(["-drive", &format!("{disk},if=none,id=disk")]);
         command.args(["-device", "nvme,drive=disk,serial=1"]);
+
         command.args(["-netdev", &format!("tap,id=lan,ifname={name},script=no,downscript=no")]);
         let mac = format!("52:54:00:00:00:0{number}");
         command.args(["-device", &format!("virtio-net-pci,netdev=lan,mac={mac},romfile=")]);
+
         let console = File::options().create(true).append(true).open(self.file("console"))?;
         command.stdout(console.try_clone()?).stderr(console);
         let emulator = command.spawn().context("failed to start the emulator")?;
@@ -78,7 +88,14 @@ impl Server {
 
     /// Waits until systemd has finished booting. Fails if a unit has failed.
     pub fn wait_for_boot(&self) -> Result<()> {
-        let is_running = eventually(|| if self.is_off() { Ok(false) } else { self.login() })?;
+        let is_running = eventually(|| {
+            // An emulator that has exited will never accept a login, so stop waiting.
+            if self.is_off() {
+                return Ok(false);
+            }
+            self.run("true")?;
+            Ok(true)
+        })?;
         ensure!(is_running, "the emulator exited: see {}", self.file("console").display());
         self.run("systemctl is-system-running --wait || { systemctl --failed >&2; false; }")?;
         Ok(())
@@ -125,10 +142,6 @@ impl Server {
         if let Ok(journal) = self.run("journalctl --no-pager") {
             let _ = fs::write(self.file("journal"), journal);
         }
-    }
-
-    fn login(&self) -> Result<bool> {
-        self.run("true").map(|_| true)
     }
 
     fn is_off(&self) -> bool {

@@ -21,6 +21,7 @@ const SHORTEN_WATCHDOG: &str = r"
 pub fn check(cluster: &Cluster, report: &Report) {
     let server = cluster.manager();
     report.check("containers run in delegated systemd scopes", || check_scope(server));
+
     let check_harmless = |name: &str, action: &dyn Fn() -> Result<()>| {
         report.check(&format!("{name}, and containers and limits are unchanged"), || {
             let before = probes::statuses(cluster, server)?;
@@ -29,6 +30,7 @@ pub fn check(cluster: &Cluster, report: &Report) {
             probes::ensure_unchanged(cluster, server, &before)
         });
     };
+
     let run = |script| server.run(script).map(drop);
     report.check("update, pause, cp and OOM kills work in scopes", || run(CGROUP_CHECKS));
     check_harmless("systemd reloads", &|| run("systemctl daemon-reload; systemctl daemon-reexec"));
@@ -61,6 +63,7 @@ fn reload(cluster: &Cluster, server: &Server) -> Result<()> {
         echo 'label = ["zone=reloaded"]' >>/etc/swarmd/config.toml
         systemctl reload swarmd"#,
     )?;
+
     eventually(|| {
         let node = process::capture(cluster.swarmctl("node inspect").arg(&server.name))?;
         ensure!(node.contains("reloaded"), "the label is missing: {node}");
@@ -79,6 +82,7 @@ fn restart(server: &Server) -> Result<()> {
 fn freeze(server: &Server) -> Result<()> {
     let interval = property(server, "WatchdogUSec")?;
     ensure!(!["0", "infinity"].contains(&interval.as_str()), "the watchdog is disabled");
+
     server.run(SHORTEN_WATCHDOG)?;
     server.run("systemctl kill --kill-whom=main --signal=STOP swarmd")?;
     eventually(|| {
