@@ -25,6 +25,7 @@ pub fn evaluate(case: &Case) -> CaseResult {
 fn allocate_ports(case: &Case) -> Option<CaseResult> {
     let store = Store::standalone();
     block_on(store.transact(NOW, init_cluster)).ok()?;
+
     for (number, existing) in case.input.get("existing")?.as_array()?.iter().enumerate() {
         let name = existing.get("service").and_then(Value::as_str).unwrap_or("other");
         // Create one service per entry. The case only requires that they are distinct from the new service.
@@ -32,11 +33,13 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
         spec.endpoint.get_or_insert_default().ports.push(parse_port(existing)?);
         add_service(&store, &format!("old-{number}"), spec)?;
     }
+
     let mut spec = minimal_spec(case.input_field("service")?);
     let ports: Option<Vec<_>> =
         case.input.get("publish")?.as_array()?.iter().map(parse_port).collect();
     spec.endpoint.get_or_insert_default().ports = ports?;
     add_service(&store, NEW_SERVICE_ID, spec)?;
+
     let view = store.view();
     let ports =
         view.get::<Service>(NEW_SERVICE_ID)?.endpoint.as_ref().map_or(&[][..], |e| &e.ports);
@@ -44,6 +47,7 @@ fn allocate_ports(case: &Case) -> Option<CaseResult> {
         let published: Vec<u32> = ports.iter().map(|port| port.published).collect();
         return Some(CaseResult::Value(json!({"ok": true, "published": published})));
     }
+
     let reason = view
         .tasks_by_service(NEW_SERVICE_ID)
         .find_map(status_message)
@@ -68,6 +72,7 @@ fn add_service(store: &Store, id: &str, spec: ServiceSpec) -> Option<()> {
     let service =
         Service { id: id.to_owned(), spec: Some(spec), spec_version: 1, ..Service::default() };
     block_on(store.transact(NOW, |tx| tx.create(service.clone()))).ok()?;
+
     let mut counter = 0;
     for _ in 0..ALLOCATION_PASSES {
         let pass = store.transact(NOW, |tx| {

@@ -83,34 +83,21 @@ impl Case {
                 Value::Object(keys)
             }
         };
-        Some(match matches_expected(&self.expect, &actual) {
-            true => Ok(()),
-            false => Err(format!("{}: expected {}, got {actual}", self.id, self.expect)),
-        })
+
+        if matches_expected(&self.expect, &actual) {
+            Some(Ok(()))
+        } else {
+            Some(Err(format!("{}: expected {}, got {actual}", self.id, self.expect)))
+        }
     }
 }
 
 /// Returns whether `actual` contains everything in `expect`. Additional keys are ignored.
 fn matches_expected(expect: &Value, actual: &Value) -> bool {
     match (expect, actual) {
-        (Value::Object(expect), Value::Object(actual)) => expect.iter().all(|(key, expected)| {
-            if key == "message_contains" {
-                let message = actual.get("message").and_then(Value::as_str).unwrap_or_default();
-                return expected.as_str().is_some_and(|part| message.contains(part));
-            }
-            // Each expected string must occur in at least one warning.
-            if key == "warnings_contain" {
-                let warnings = actual.get("warnings").and_then(Value::as_array);
-                let has_warning = |part: &str| {
-                    let mut texts = warnings.into_iter().flatten().filter_map(Value::as_str);
-                    texts.any(|text| text.contains(part))
-                };
-                return expected
-                    .as_array()
-                    .is_some_and(|w| w.iter().all(|w| w.as_str().is_some_and(has_warning)));
-            }
-            matches_expected(expected, actual.get(key).unwrap_or(&Value::Null))
-        }),
+        (Value::Object(expect), Value::Object(actual)) => {
+            expect.iter().all(|(key, expected)| matches_key(key, expected, actual))
+        }
         (Value::Array(expect), Value::Array(actual)) => {
             expect.len() == actual.len()
                 && expect.iter().zip(actual).all(|(e, a)| matches_expected(e, a))
@@ -118,4 +105,26 @@ fn matches_expected(expect: &Value, actual: &Value) -> bool {
         (Value::Number(expect), Value::Number(actual)) => expect.as_f64() == actual.as_f64(),
         _ => expect == actual,
     }
+}
+
+/// Checks one key of an expected object. Two keys are assertions instead of values.
+fn matches_key(key: &str, expected: &Value, actual: &Map<String, Value>) -> bool {
+    match key {
+        "message_contains" => {
+            let message = actual.get("message").and_then(Value::as_str).unwrap_or_default();
+            expected.as_str().is_some_and(|part| message.contains(part))
+        }
+        "warnings_contain" => {
+            let Some(parts) = expected.as_array() else { return false };
+            parts.iter().all(|part| has_warning(actual, part))
+        }
+        _ => matches_expected(expected, actual.get(key).unwrap_or(&Value::Null)),
+    }
+}
+
+/// Returns whether the string `part` occurs in at least one warning.
+fn has_warning(actual: &Map<String, Value>, part: &Value) -> bool {
+    let Some(part) = part.as_str() else { return false };
+    let Some(warnings) = actual.get("warnings").and_then(Value::as_array) else { return false };
+    warnings.iter().filter_map(Value::as_str).any(|text| text.contains(part))
 }

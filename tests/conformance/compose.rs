@@ -23,10 +23,7 @@ fn run_interpolate(case: &Case) -> Option<CaseResult> {
     let env: BTreeMap<String, String> =
         serde_json::from_value(case.input.get("env")?.clone()).ok()?;
     Some(match interpolate(case.input_field("template")?, &env) {
-        Ok(expanded) => CaseResult::from_parse_result(
-            Ok::<_, String>(expanded.text),
-            |text| json!({"value": text}),
-        ),
+        Ok(expanded) => CaseResult::Value(json!({"ok": true, "value": expanded.text})),
         Err(error) => {
             let kind = match &error {
                 InterpolateError::InvalidTemplate(_) => "invalid-template",
@@ -57,6 +54,7 @@ fn convert(input: &Value) -> Option<CaseResult> {
         let name = scoped_name(input.get("stack")?.as_str()?, network, explicit_name);
         return Some(CaseResult::Value(json!({ "network_name": name })));
     }
+
     let names = |key: &str| -> Vec<String> {
         let list = input.get(key).and_then(Value::as_array).into_iter().flatten();
         list.filter_map(Value::as_str).map(str::to_owned).collect()

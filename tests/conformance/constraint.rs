@@ -51,16 +51,20 @@ fn parse_node(input: &Value) -> Node {
         let labels = input.get(key).cloned();
         labels.and_then(|labels| serde_json::from_value(labels).ok()).unwrap_or_default()
     };
+
     let mut node = Node { id: text("id"), ..Node::default() };
     let role = if text("role") == "manager" { NodeRole::Manager } else { NodeRole::Worker };
     node.set_role(role);
     node.status.get_or_insert_default().addr = text("addr");
+
     let spec = node.spec.get_or_insert_default();
     spec.annotations.get_or_insert_default().labels = labels("labels");
+
     let description = node.description.get_or_insert_default();
     description.hostname = text("hostname");
     description.engine.get_or_insert_default().labels = labels("engine_labels");
     let platform = description.platform.get_or_insert_default();
-    (platform.os, platform.architecture) = (text("os"), text("arch"));
+    platform.os = text("os");
+    platform.architecture = text("arch");
     node
 }

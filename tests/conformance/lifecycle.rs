@@ -42,6 +42,7 @@ impl RestartCase {
             0 => |_, _| Some(0),
             _ => |_, _| Some(1),
         };
+
         let mut spec = default_spec();
         let restart = spec.task.get_or_insert_default().restart.get_or_insert_default();
         restart.set_condition(match self.policy.as_str() {
@@ -90,6 +91,7 @@ impl UpdateCase {
         let mut spec = default_spec();
         let replicas = self.replicas;
         spec.mode = Some(service_spec::Mode::Replicated(ReplicatedMode { replicas }));
+
         let update = spec.update.get_or_insert_default();
         update.parallelism = self.parallelism;
         update.max_failure_ratio = self.max_failure_ratio;
@@ -104,6 +106,7 @@ impl UpdateCase {
             "pause" | "" => FailureAction::FailurePause,
             _ => return None,
         });
+
         let exit_code: ExitCodeFn =
             match (self.new_image_always_fails, self.new_image_always_fails_after_first) {
                 (true, _) => |_, image| (image == NEW_IMAGE).then_some(1),
@@ -117,9 +120,13 @@ impl UpdateCase {
 fn run_update(spec: ServiceSpec, exit_code: ExitCodeFn) -> Result<Value, SimError> {
     let mut world = World::new(spec, exit_code)?;
     world.advance(SETTLE_SECS)?;
-    (world.max_running, world.update_states) = (0, Vec::new());
+
+    // Only the update is observed, not the initial start.
+    world.max_running = 0;
+    world.update_states.clear();
     world.update_image()?;
     world.advance(SETTLE_SECS * 10)?;
+
     let image = match world.image().as_str() {
         OLD_IMAGE => "old".to_owned(),
         NEW_IMAGE => "new".to_owned(),

@@ -42,10 +42,12 @@ fn main() -> ExitCode {
     if files.is_empty() {
         return fail("usage: conformance FILE|DIR…");
     }
+
     let mut report = Report::default();
     for file in files {
         match report.run_stacks(Path::new(&file)) {
             Ok(0) if Path::new(&file).is_dir() => return fail(&format!("{file}: no stack files")),
+            // Not a stack file, so it is a file of cases.
             Ok(0) => {}
             Ok(_) => continue,
             Err(error) => return fail(&error),
@@ -58,6 +60,7 @@ fn main() -> ExitCode {
             return fail(&format!("{file}: {error}"));
         }
     }
+
     let mut out = std::io::stdout().lock();
     let mut lines = report.stack_results.iter().chain(&report.failures);
     let printed = lines.try_for_each(|line| writeln!(out, "{line}"));
@@ -119,7 +122,8 @@ impl Report {
     }
 
     fn summary(&self) -> String {
-        let (passed, failed) = (self.passed, self.failures.len());
+        let passed = self.passed;
+        let failed = self.failures.len();
         format!("conformance: {passed} passed, {failed} failed, {} skipped", self.skipped)
     }
 }

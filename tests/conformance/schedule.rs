@@ -52,15 +52,16 @@ fn check_generic_resources(case: &Case) -> Option<CaseResult> {
 
 /// Parses generic resources such as `{"gpu": 2}` or `{"gpu": ["g0", "g1"]}`.
 fn parse_generic_resources(kinds: &Map<String, Value>) -> Vec<GenericResource> {
-    let parse = |(kind, amount): (&String, &Value)| {
+    let mut resources = Vec::new();
+    for (kind, amount) in kinds {
         let names = amount.as_array().into_iter().flatten();
-        GenericResource {
+        resources.push(GenericResource {
             kind: kind.clone(),
             count: amount.as_i64().unwrap_or(0),
             names: names.filter_map(Value::as_str).map(str::to_owned).collect(),
-        }
-    };
-    kinds.iter().map(parse).collect()
+        });
+    }
+    resources
 }
 
 #[derive(Deserialize)]
@@ -119,9 +120,13 @@ impl ScheduleCase {
                     Outcome::Unschedulable(_) | Outcome::Preempt(_) => pending += 1,
                 }
             }
+
             let mut total = self.running.get(&request.service).cloned().unwrap_or_default();
             total.retain(|_, count| *count > 0);
-            added.iter().for_each(|(node, count)| *total.entry(node.clone()).or_default() += count);
+            for (node, count) in &added {
+                *total.entry(node.clone()).or_default() += count;
+            }
+
             if let (1, Some(node)) = (added.len(), added.keys().next()) {
                 result.insert("on".into(), json!(node));
             }
@@ -136,12 +141,17 @@ impl ScheduleCase {
         let mut view = ClusterView::default();
         match &self.nodes {
             Nodes::Names(names) => {
-                names.iter().for_each(|name| view.put_node(ready_node(name, &Map::new())));
+                for name in names {
+                    view.put_node(ready_node(name, &Map::new()));
+                }
             }
             Nodes::Described(nodes) => {
-                nodes.iter().for_each(|(name, attrs)| view.put_node(ready_node(name, attrs)));
+                for (name, attrs) in nodes {
+                    view.put_node(ready_node(name, attrs));
+                }
             }
         }
+
         let spec = spec_with_reservations(self.reserve_memory, 0);
         for (service, nodes) in &self.running {
             for (node, count) in nodes {
@@ -158,13 +168,17 @@ impl PlacementRequest {
     fn schedule(&self, cluster: &mut ClusterView) -> Vec<Outcome> {
         let mut spec =
             spec_with_reservations(self.reserve_memory, (self.reserve_cpus * 1e9) as i64);
-        let preference = |spread: &String| PlacementPreference { spread: spread.clone() };
         spec.placement = Some(Placement {
-            preferences: self.spread.iter().map(preference).collect(),
+            preferences: self
+                .spread
+                .iter()
+                .map(|spread| PlacementPreference { spread: spread.clone() })
+                .collect(),
             platforms: self.platforms.iter().map(|text| parse_platform(text)).collect(),
             constraints: self.constraints.clone(),
             max_replicas: self.max_replicas,
         });
+
         let ids: Vec<String> =
             (0..self.replicas).map(|n| format!("new-{}-{n:04}", self.service)).collect();
         let tasks =
@@ -196,7 +210,9 @@ fn ready_node(name: &str, attrs: &Map<String, Value>) -> Node {
     let description = node.description.get_or_insert_default();
     name.clone_into(&mut description.hostname);
     let resources = description.resources.get_or_insert_default();
-    (resources.memory_bytes, resources.nano_cpus) = (i64::MAX / 2, i64::MAX / 2);
+    resources.memory_bytes = i64::MAX / 2;
+    resources.nano_cpus = i64::MAX / 2;
+
     for (key, value) in attrs {
         match (key.as_str(), value) {
             ("memory", Value::Number(bytes)) => {

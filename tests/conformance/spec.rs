@@ -98,6 +98,7 @@ pub fn parse_port(input: &Value) -> Option<PortConfig> {
         published: number("published").or(number("PublishedPort")).unwrap_or(0),
         ..PortConfig::default()
     };
+
     let text = |keys: [&str; 2]| keys.iter().find_map(|key| input.get(*key)?.as_str());
     if let Some(protocol) = text(["protocol", "Protocol"]) {
         port.set_protocol(port::parse_protocol(protocol).ok()?);
@@ -148,6 +149,14 @@ fn integer_field(input: &Value, key: &str) -> i64 {
     input.get(key).and_then(Value::as_i64).unwrap_or(0)
 }
 
+fn text_field(input: &Value, key: &str) -> String {
+    input.get(key).and_then(Value::as_str).unwrap_or_default().to_owned()
+}
+
+fn list_field<'a>(input: &'a Value, key: &str) -> &'a [Value] {
+    input.get(key).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
 fn parse_resources(input: &Value) -> Resources {
     Resources {
         nano_cpus: integer_field(input, "NanoCPUs"),
@@ -159,8 +168,8 @@ fn parse_resources(input: &Value) -> Resources {
 
 fn parse_duration(input: &Value, key: &str) -> Option<prost_types::Duration> {
     let nanos = input.get(key)?.as_i64()?;
-    let (seconds, rest) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
-    Some(prost_types::Duration { seconds, nanos: i32::try_from(rest).ok()? })
+    let rest = i32::try_from(nanos % 1_000_000_000).ok()?;
+    Some(prost_types::Duration { seconds: nanos / 1_000_000_000, nanos: rest })
 }
 
 fn parse_update(input: &Value) -> UpdateConfig {
@@ -189,36 +198,39 @@ fn parse_endpoint(input: &Value) -> Option<EndpointSpec> {
         Some("vip") | None => EndpointMode::Vip,
         Some(_) => return None,
     });
-    let ports = input.get("Ports").and_then(Value::as_array).into_iter().flatten();
-    endpoint.ports = ports.map(parse_port).collect::<Option<_>>()?;
+    endpoint.ports = list_field(input, "Ports").iter().map(parse_port).collect::<Option<_>>()?;
     Some(endpoint)
 }
 
 fn parse_container(input: &Value) -> Option<ContainerSpec> {
-    let text = |object: &Value, key: &str| {
-        object.get(key).and_then(Value::as_str).unwrap_or_default().to_owned()
-    };
-    let list = |key: &str| input.get(key).and_then(Value::as_array).into_iter().flatten();
-    let mount = |object: &Value| {
-        let kind = match text(object, "Type").as_str() {
-            "bind" => mount::Type::Bind,
-            "tmpfs" => mount::Type::Tmpfs,
-            "volume" | "" => mount::Type::Volume,
-            _ => return None,
-        };
-        let (source, target) = (text(object, "Source"), text(object, "Target"));
-        Some(Mount { r#type: kind.into(), source, target, ..Mount::default() })
-    };
-    let secret = |object: &Value| SecretReference {
-        secret_id: text(object, "id"),
-        secret_name: text(object, "id"),
-        file: Some(FileTarget { name: text(object, "File"), ..FileTarget::default() }),
-        env: None,
-    };
     Some(ContainerSpec {
-        image: text(input, "Image"),
-        mounts: list("Mounts").map(mount).collect::<Option<_>>()?,
-        secrets: list("Secrets").map(secret).collect(),
+        image: text_field(input, "Image"),
+        mounts: list_field(input, "Mounts").iter().map(parse_mount).collect::<Option<_>>()?,
+        secrets: list_field(input, "Secrets").iter().map(parse_secret).collect(),
         ..ContainerSpec::default()
     })
+}
+
+fn parse_mount(input: &Value) -> Option<Mount> {
+    let kind = match text_field(input, "Type").as_str() {
+        "bind" => mount::Type::Bind,
+        "tmpfs" => mount::Type::Tmpfs,
+        "volume" | "" => mount::Type::Volume,
+        _ => return None,
+    };
+    Some(Mount {
+        r#type: kind.into(),
+        source: text_field(input, "Source"),
+        target: text_field(input, "Target"),
+        ..Mount::default()
+    })
+}
+
+fn parse_secret(input: &Value) -> SecretReference {
+    SecretReference {
+        secret_id: text_field(input, "id"),
+        secret_name: text_field(input, "id"),
+        file: Some(FileTarget { name: text_field(input, "File"), ..FileTarget::default() }),
+        env: None,
+    }
 }

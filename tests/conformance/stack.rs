@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use futures::executor::block_on;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swarm_api::{ConfigSpec, Mount, NetworkSpec, PortConfig, SecretSpec, ServiceSpec, name};
 use swarm_compose::{HostFiles, LoadOptions, Source, Stack};
@@ -48,38 +49,45 @@ pub struct Outcome {
 /// Loads the file and submits it to the control API. Fails if the file is unreadable or has an invalid directive.
 pub fn check(path: &Path) -> Result<Outcome, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let directive = |key: &str| -> Result<Option<Value>, String> {
-        let text = text.trim_start_matches('\u{feff}');
-        let mut lines = text.lines().map_while(|line| line.strip_prefix("# "));
-        let value = lines.find_map(|line| line.strip_prefix(key));
-        value.map(|json| serde_json::from_str(json).map_err(|e| format!("{key}{e}"))).transpose()
-    };
-    let env = directive("env: ")?.map(serde_json::from_value).transpose();
-    let env: BTreeMap<String, String> = env.map_err(|e| e.to_string())?.unwrap_or_default();
-    let extra_files = directive("more: ")?.map(serde_json::from_value).transpose();
-    let extra_files: Vec<String> = extra_files.map_err(|e| e.to_string())?.unwrap_or_default();
-    let extra_files = extra_files.iter().map(|name| Source::File(path.with_file_name(name)));
-    let sources: Vec<Source> =
-        [Source::File(path.to_owned())].into_iter().chain(extra_files).collect();
-    let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let variables: BTreeMap<String, String> = directive(&text, "env: ")?.unwrap_or_default();
+    let extra_files: Vec<String> = directive(&text, "more: ")?.unwrap_or_default();
+
+    let mut files = vec![Source::File(path.to_owned())];
+    files.extend(extra_files.iter().map(|name| Source::File(path.with_file_name(name))));
     let name = Some(STACK_NAME.to_owned());
-    let options =
-        LoadOptions { name, files: sources, variables: env, ..LoadOptions::new(HostFiles) };
-    let deployed = swarm_compose::load(&options)
-        .map_err(|errors| errors.to_string())
-        .and_then(|stack| deploy(&stack).map(|()| stack).map_err(|s| s.message().to_owned()));
-    let (summary, result) = match deployed {
+    let options = LoadOptions { name, files, variables, ..LoadOptions::new(HostFiles) };
+
+    let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let (summary, result) = match load_and_deploy(&options) {
         Ok(stack) => (format!("{id}: deployable"), CaseResult::Value(stack_to_json(&stack))),
         Err(reason) => {
             let line = format!("{id}: rejected: {}", reason.replace('\n', "; "));
             (line, CaseResult::rejected(reason))
         }
     };
-    let verdict = directive("expect: ")?.and_then(|expect| {
+
+    let verdict = directive(&text, "expect: ")?.and_then(|expect| {
         let case = Case { id, op: "stack".into(), input: Value::Null, expect };
         case.check(result)
     });
     Ok(Outcome { summary, verdict })
+}
+
+/// Parses the JSON after `key` in the leading comments of a file, if there is such a line.
+fn directive<T: DeserializeOwned>(text: &str, key: &str) -> Result<Option<T>, String> {
+    let text = text.trim_start_matches('\u{feff}');
+    let mut comments = text.lines().map_while(|line| line.strip_prefix("# "));
+    let Some(json) = comments.find_map(|line| line.strip_prefix(key)) else { return Ok(None) };
+
+    let value: Value = serde_json::from_str(json).map_err(|error| format!("{key}{error}"))?;
+    serde_json::from_value(value).map(Some).map_err(|error| error.to_string())
+}
+
+/// Returns the stack, or the reason why the loader or the control API rejected it.
+fn load_and_deploy(options: &LoadOptions) -> Result<Stack, String> {
+    let stack = swarm_compose::load(options).map_err(|errors| errors.to_string())?;
+    deploy(&stack).map_err(|status| status.message().to_owned())?;
+    Ok(stack)
 }
 
 /// Creates the stack's objects, including external ones, in a new cluster through `manager::control`.
@@ -90,6 +98,7 @@ fn deploy(stack: &Stack) -> Result<(), Status> {
             create_network(&control, network.spec.clone())?;
         }
     }
+
     for secret in &stack.secrets {
         let mut spec = secret.spec.clone();
         if secret.external {
@@ -102,6 +111,7 @@ fn deploy(stack: &Stack) -> Result<(), Status> {
         let request = CreateSecretRequest { spec: Some(spec) };
         block_on(control.create_secret(Request::new(request)))?;
     }
+
     for config in &stack.configs {
         let mut spec = config.spec.clone();
         if config.external {
@@ -114,7 +124,11 @@ fn deploy(stack: &Stack) -> Result<(), Status> {
         let request = CreateConfigRequest { spec: Some(spec) };
         block_on(control.create_config(Request::new(request)))?;
     }
-    stack.services.iter().try_for_each(|service| create_service(&control, service.spec.clone()))
+
+    for service in &stack.services {
+        create_service(&control, service.spec.clone())?;
+    }
+    Ok(())
 }
 
 fn create_network(control: &Control, mut spec: NetworkSpec) -> Result<(), Status> {

@@ -70,16 +70,16 @@ fn token_to_json(token: JoinToken) -> Value {
 }
 
 fn ports_to_json(ports: &[PortConfig]) -> Value {
-    let port = |port: &PortConfig| {
-        let mode = match port.mode() {
-            PublishMode::Ingress => "ingress",
-            PublishMode::Host => "host",
-        };
-        let protocol = protocol_name(port.protocol());
-        let (target, published) = (port.target, port.published);
-        json!({"target": target, "published": published, "protocol": protocol, "mode": mode})
+    json!({"ports": ports.iter().map(port_to_json).collect::<Vec<_>>()})
+}
+
+fn port_to_json(port: &PortConfig) -> Value {
+    let mode = match port.mode() {
+        PublishMode::Ingress => "ingress",
+        PublishMode::Host => "host",
     };
-    json!({"ports": ports.iter().map(port).collect::<Vec<_>>()})
+    let protocol = protocol_name(port.protocol());
+    json!({"target": port.target, "published": port.published, "protocol": protocol, "mode": mode})
 }
 
 /// Serializes a mount, omitting unset fields.
@@ -97,14 +97,19 @@ fn mount_to_json(mount: &Mount) -> Value {
         ("tmpfs_size", json!(mount.tmpfs_size_bytes)),
         ("tmpfs_mode", json!(mount.tmpfs_mode)),
     ];
-    let is_empty = |value: &Value| match value {
-        Value::String(text) => text.is_empty(),
-        Value::Object(map) => map.is_empty(),
-        Value::Bool(set) => !set,
-        other => other.as_i64() == Some(0),
-    };
-    let mut keys: Map<String, Value> =
-        fields.into_iter().filter(|(_, v)| !is_empty(v)).map(|(k, v)| (k.to_owned(), v)).collect();
+
+    let mut keys = Map::new();
+    for (key, value) in fields {
+        let is_unset = match &value {
+            Value::String(text) => text.is_empty(),
+            Value::Object(map) => map.is_empty(),
+            Value::Bool(set) => !set,
+            other => other.as_i64() == Some(0),
+        };
+        if !is_unset {
+            keys.insert(key.to_owned(), value);
+        }
+    }
     keys.insert("type".into(), json!(kind));
     keys.insert("target".into(), json!(mount.target));
     Value::Object(keys)
@@ -136,7 +141,10 @@ fn parse_context(input: &Value) -> Context {
         .pointer("/service/labels")
         .and_then(|labels| serde_json::from_value(labels.clone()).ok())
         .unwrap_or_default();
-    let (service, task, slot) = (field("/service/name"), field("/task/id"), field("/task/slot"));
+
+    let service = field("/service/name");
+    let task = field("/task/id");
+    let slot = field("/task/slot");
     Context {
         service_id: field("/service/id"),
         service_labels: labels,

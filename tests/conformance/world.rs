@@ -133,7 +133,8 @@ impl World {
     }
 
     fn run_orchestrator(&mut self) -> Result<(), SimError> {
-        let (now, next_id) = (self.now, &mut self.next_id);
+        let now = self.now;
+        let next_id = &mut self.next_id;
         let result = self.store.transact(now, |tx| {
             let mut generate_id = || {
                 *next_id += 1;
@@ -148,9 +149,11 @@ impl World {
     fn run_agent(&mut self) -> Result<(), SimError> {
         let view = self.store.view();
         for task in view.all::<Task>() {
+            // The agent acts only on tasks that are assigned to it and have not ended.
             if !(TaskState::Assigned..=TaskState::Running).contains(&task.state()) {
                 continue;
             }
+
             let (state, exit_code) = match task.desired_state() {
                 TaskState::Running if self.exited.contains(&task.id) => continue,
                 TaskState::Running if task.state() == TaskState::Running => {
@@ -189,6 +192,7 @@ impl World {
             let image = task.spec.as_deref().map(spec_image).unwrap_or_default();
             self.started.push((task.id.clone(), image.to_owned()));
         }
+
         let mut changed = task.clone();
         let mut status =
             TaskStatus { state: state.into(), timestamp: Some(now), ..TaskStatus::default() };

@@ -20,17 +20,20 @@ const RESIDUES: [(Resource, u64); 4] = [
 pub fn check(run: &Run, baseline: &Sample) {
     run.require(Invariant::Recovery, "all tasks are running", || {
         let services = run.ctl("m1", "service ls --format '{{.Replicas}} {{.Name}}'")?;
+        // A line starts with `RUNNING/DESIRED`.
         let is_complete = |line: &str| {
             let mut counts = line.split(['/', ' ']);
             counts.next() == counts.next()
         };
         if services.lines().all(is_complete) { Ok(()) } else { Err(services) }
     });
+
     let services = ["web".to_owned(), "db".to_owned()];
     if catch_unwind(AssertUnwindSafe(|| check_kernel_state(&run.cluster, &services))).is_err() {
         run.violate(Invariant::Recovery, "the kernel state differs from the managers'".into());
     }
     run.require(Invariant::Recovery, "doctor finds no problem", || run.ctl("m1", "doctor"));
+
     for args in ["stack rm shop", "service rm web db client", "network rm net"] {
         run.require(Invariant::Cleanup, args, || run.ctl("m1", args));
     }
@@ -38,6 +41,7 @@ pub fn check(run: &Run, baseline: &Sample) {
         let residues = find_residues(baseline, &usage::measure_all(run));
         if residues.is_empty() { Ok(()) } else { Err(residues.join("; ")) }
     });
+
     let last = usage::measure_all(run);
     for node in LONG_LIVED_NODES {
         for (time, sample) in [("before", baseline), ("after", &last)] {
@@ -45,6 +49,7 @@ pub fn check(run: &Run, baseline: &Sample) {
             run.report.lock().figures.push(format!("{node} {time} the workloads: {usage:?}"));
         }
     }
+
     for node in run.nodes() {
         let log = std::fs::read(run.cluster.lab().log_path(node).unwrap()).unwrap();
         for line in String::from_utf8_lossy(&log).lines().filter(|line| line.contains("panicked")) {
@@ -61,7 +66,8 @@ fn find_residues(baseline: &Sample, current: &Sample) -> Vec<String> {
             continue;
         };
         for (resource, allowed) in RESIDUES {
-            let (before, after) = (before[&resource], after[&resource]);
+            let before = before[&resource];
+            let after = after[&resource];
             if after > before + allowed {
                 residues.push(format!("{node}: {resource:?} {before} to {after}"));
             }

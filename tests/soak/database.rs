@@ -27,10 +27,12 @@ pub fn deploy(run: &Run) {
         run.load_image(node, &postgres(), "postgres:test");
         run.ctl("m1", &format!("node update --label-add db=yes {node}")).unwrap();
     }
+
     let create = "service create -q --name db --network net -p 5432:5432 --stop-signal INT \
         -e POSTGRES_PASSWORD=secret --mount src=pgdata,dst=/data --constraint node.labels.db==yes \
         --restart-delay 1s postgres:test start -c fsync=on -c max_wal_size=32MB";
     run.ctl("m1", create).unwrap();
+
     let table = "CREATE TABLE IF NOT EXISTS t (id bigint PRIMARY KEY, body text)";
     eventually("the table exists", || output(psql(run, "m1", &[table.into()])));
     wait_available(run);
@@ -50,22 +52,28 @@ fn parse_ids(text: &str) -> BTreeSet<u64> {
 
 /// Inserts rows until the run ends. Returns the IDs of the acknowledged ones.
 pub fn write(run: &Run) -> BTreeSet<u64> {
-    let (mut acknowledged, mut next_id, nodes) = (BTreeSet::new(), 0, run.nodes());
-    let insert = |id: u64| {
-        format!("INSERT INTO t SELECT {id}, md5('{id}') FROM pg_sleep(0.05) RETURNING id")
-    };
+    let nodes = run.nodes();
+    let mut acknowledged = BTreeSet::new();
+    let mut next_id = 0;
+
     while run.pause(RECONNECT_INTERVAL) {
-        let statements: Vec<String> = (next_id..next_id + BATCH_SIZE).map(insert).collect();
+        let statements: Vec<String> =
+            (next_id..next_id + BATCH_SIZE).map(insert_statement).collect();
         next_id += BATCH_SIZE;
         let node = run.pick(&nodes, Kind::Sql);
         // The timeline has recorded a failure.
         let _ = run.request(Kind::Sql, node, || {
             let outcome = psql(run, node, &statements);
+            // The rows that were committed before a failure must survive too.
             acknowledged.extend(parse_ids(&outcome.stdout));
             output(Outcome { stdout: String::new(), ..outcome })
         });
     }
     acknowledged
+}
+
+fn insert_statement(id: u64) -> String {
+    format!("INSERT INTO t SELECT {id}, md5('{id}') FROM pg_sleep(0.05) RETURNING id")
 }
 
 /// Returns the node that has the current copy of the volume.
@@ -78,8 +86,10 @@ pub fn current_node(run: &Run) -> Option<String> {
 /// Waits until the database responds through every available node.
 pub fn wait_available(run: &Run) {
     run.require(Invariant::Recovery, "the database responds", || {
-        let mut nodes = run.available(&run.nodes(), Kind::Api).into_iter();
-        nodes.try_for_each(|node| output(psql(run, node, &["SELECT 1".into()])).map(drop))
+        for node in run.available(&run.nodes(), Kind::Api) {
+            output(psql(run, node, &["SELECT 1".into()]))?;
+        }
+        Ok(())
     });
 }
 
@@ -90,6 +100,7 @@ pub fn move_volume(run: &Run) {
         let others: Vec<&str> = NODES.into_iter().filter(|node| *node != source).collect();
         let destination = run.pick(&others, Kind::Move);
         run.log(&format!("moving the volume from {source} to {destination}"));
+
         let attempt = |manager: &str| {
             // An interrupted command leaves the move running.
             if current_node(run).as_deref() == Some(destination) {
@@ -108,11 +119,13 @@ pub fn verify(run: &Run, acknowledged: &BTreeSet<u64>) {
     let query = ["SELECT id FROM t WHERE body = md5(id::text)".to_owned()];
     let read = || output(psql(run, "m1", &query));
     let Some(rows) = run.require(Invariant::Durability, "read the rows", read) else { return };
+
     let stored = parse_ids(&rows);
     let lost: Vec<&u64> = acknowledged.difference(&stored).collect();
     if let Some(first) = lost.first() {
         run.violate(Invariant::Durability, format!("{} rows are lost, from {first}", lost.len()));
     }
+
     let check = "exec db pg_amcheck --install-missing --heapallindexed postgres";
     if let Err(error) = run.ctl("m1", check) {
         run.violate(Invariant::Durability, format!("pg_amcheck: {error}"));

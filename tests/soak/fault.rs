@@ -26,10 +26,13 @@ pub fn inject(run: &Run, client: &HttpsClient) {
         if !run.pause(MAX_INTERVAL.mul_f64(rng.random_range(0.1..1.0))) {
             break;
         }
+
         let node = select_victim(run, cause, &mut rng);
         let limit = if cause == Cause::Kill { MAX_RESTART_DELAY } else { MAX_HOST_OUTAGE };
         let duration = limit.mul_f64(rng.random_range(0.0..1.0));
-        let (database_node, start) = (database::current_node(run), run.now());
+        let database_node = database::current_node(run);
+        let start = run.now();
+
         run.log(&format!("{cause:?} of {node} for {duration:.1?}"));
         let recover = || {
             run.pause(duration);
@@ -37,6 +40,9 @@ pub fn inject(run: &Run, client: &HttpsClient) {
             wait_recovered(run, client, &node);
         };
         run.outage(cause, &node, || apply(run, cause, &node), recover);
+
+        // Clients of the database may fail for as long as it is down with its host. After a kill of
+        // the daemon, the container keeps running.
         let had_database =
             [database_node, database::current_node(run)].contains(&Some(node.clone()));
         if cause != Cause::Kill && had_database {
@@ -52,6 +58,7 @@ fn select_victim(run: &Run, cause: Cause, rng: &mut StdRng) -> String {
     let mut candidates = run.nodes();
     candidates.retain(|node| cause == Cause::Partition || !LONG_LIVED_NODES.contains(node));
     let any = candidates[rng.random_range(0..candidates.len())];
+
     let preferred = match rng.random_range(0..4_u8) {
         0 => run.cluster.leader("m1").ok(),
         1 => database::current_node(run),
@@ -79,6 +86,7 @@ fn repair(run: &Run, cause: Cause, node: &str) {
             run.violate(Invariant::Recovery, format!("the daemon of {name} has exited"));
         }
     }
+
     let result = if cause == Cause::Partition { lab.heal_all() } else { lab.up(&|_| {}) };
     result.expect("failed to repair the fault");
 }
@@ -87,6 +95,7 @@ fn repair(run: &Run, cause: Cause, node: &str) {
 fn wait_recovered(run: &Run, client: &HttpsClient, node: &str) {
     run.require(Invariant::Recovery, &format!("{node} recovers"), || {
         run.ctl(node, "version")?;
+
         let through = if node.starts_with('m') { node } else { run.manager() };
         let list = "node ls --format '{{.Hostname}} {{.Status}} {{.ManagerStatus}}'";
         let nodes = run.ctl(through, list)?;

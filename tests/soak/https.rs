@@ -33,6 +33,7 @@ impl HttpsClient {
         roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let client = Self { config: Arc::new(config) };
+
         for node in run.nodes() {
             eventually("the routes are served", || client.probe(run, node));
         }
@@ -41,7 +42,8 @@ impl HttpsClient {
 
     /// Sends requests until the run ends.
     pub fn send_requests(&self, run: &Run, index: usize) {
-        let (host, nodes) = (HOSTS[index % HOSTS.len()], run.nodes());
+        let host = HOSTS[index % HOSTS.len()];
+        let nodes = run.nodes();
         while run.pause(INTERVAL.mul_f64(rand::random_range(0.5..1.5))) {
             let node = run.pick(&nodes, Kind::Https);
             // The timeline has recorded a failure.
@@ -51,17 +53,24 @@ impl HttpsClient {
 
     /// Checks that `node` serves all routes.
     pub fn probe(&self, run: &Run, node: &str) -> Result<(), String> {
-        HOSTS.into_iter().try_for_each(|host| self.version(run, node, host).map(drop))
+        for host in HOSTS {
+            self.version(run, node, host)?;
+        }
+        Ok(())
     }
 
     /// Returns the version that `host` serves through `node`.
     pub fn version(&self, run: &Run, node: &str, host: &'static str) -> Result<u32, String> {
         let address = SocketAddr::new(run.cluster.address(node).parse().unwrap(), 443);
         let response = self.exchange(address, host).map_err(|error| format!("{host}: {error}"))?;
-        let body = response.split_once("\r\n\r\n").map(|(_, body)| body.trim_end());
-        let page = body.filter(|_| response.split(' ').nth(1) == Some("200"));
+
         let invalid = || format!("{host}: {response:?}");
-        let (name, version) = page.and_then(|page| page.split_once(' ')).ok_or_else(invalid)?;
+        if response.split(' ').nth(1) != Some("200") {
+            return Err(invalid());
+        }
+        let (_, body) = response.split_once("\r\n\r\n").ok_or_else(invalid)?;
+        let (name, version) = body.trim_end().split_once(' ').ok_or_else(invalid)?;
+
         if name != host {
             run.violate(Invariant::Availability, format!("{name} responded for {host} on {node}"));
         }
@@ -72,9 +81,11 @@ impl HttpsClient {
         let socket = TcpStream::connect_timeout(&address, TIMEOUT)?;
         socket.set_read_timeout(Some(TIMEOUT))?;
         socket.set_nodelay(true)?;
+
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
         let session = ClientConnection::new(self.config.clone(), name).map_err(io::Error::other)?;
         let mut stream = StreamOwned::new(session, socket);
+
         stream.write_all(format!("GET / HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes())?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;

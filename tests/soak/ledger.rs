@@ -24,6 +24,7 @@ impl Ledger {
         let missing = self.present.difference(listed).map(|id| format!("config {id} is missing"));
         let back = self.removed.intersection(listed).map(|id| format!("config {id} reappeared"));
         let lost = missing.chain(back).collect();
+
         self.present.retain(|id| listed.contains(id));
         self.removed.retain(|id| !listed.contains(id));
         lost
@@ -36,19 +37,25 @@ pub fn write(run: &Run) {
         let manager = run.manager();
         run.request(Kind::Api, manager, || run.ctl(manager, args))
     };
-    let (mut ledger, mut id, mut is_running) = (Ledger::default(), 0, true);
+
+    let mut ledger = Ledger::default();
+    let mut id = 0;
+    let mut is_running = true;
     while is_running {
+        // One more round follows the end of the run, so that the final state is checked.
         is_running = run.pause(INTERVAL);
         id += 1;
         if call(&format!("config create ledger-{id} /proc/version")).is_ok() {
             ledger.present.insert(id);
         }
+
         if ledger.present.len() > WINDOW
             && let Some(oldest) = ledger.present.pop_first()
             && call(&format!("config rm ledger-{oldest}")).is_ok()
         {
             ledger.removed.insert(oldest);
         }
+
         let Ok(names) = call("config ls --format '{{.Name}}'") else { continue };
         let ids = names.lines().filter_map(|name| name.strip_prefix("ledger-")?.parse().ok());
         for detail in ledger.take_lost(&ids.collect()) {

@@ -45,12 +45,15 @@ fn main() -> ExitCode {
             return ExitCode::from(USAGE_EXIT_CODE);
         }
     };
+
     println!("soak {options}");
     let cluster = Cluster::new(3, options.nodes - 3);
     println!("lab: {}", cluster.lab().dir().display());
     remove_on_interrupt(cluster.lab().clone());
+
     let mut run = Run::new(cluster, options);
     soak(&mut run);
+
     let dir = workspace().join("target/soak").join(options.seed.to_string());
     let report = run.report.lock();
     report.save(&dir, run.cluster.lab()).expect("failed to save the report");
@@ -63,9 +66,11 @@ fn soak(run: &mut Run) {
     for node in run.nodes() {
         run.load_image(node, &busybox(), "busybox");
     }
+
     // With the default interval, the Raft log would be compacted once or twice per hour.
     run.ctl("m1", "update --snapshot-interval 1000").unwrap();
     let baseline = usage::measure_all(run);
+
     run.ctl("m1", "network create net").unwrap();
     let idle = "--stop-signal KILL busybox sleep 1000000";
     run.ctl("m1", &format!("service create -d --name client --network net --mode global {idle}"))
@@ -73,6 +78,7 @@ fn soak(run: &mut Run) {
     database::deploy(run);
     let releases = Releases::deploy(run);
     let client = HttpsClient::new(run);
+
     run.begin();
     let run = &*run;
     let (rows, samples) = std::thread::scope(|scope| {
@@ -89,6 +95,7 @@ fn soak(run: &mut Run) {
         let samples = usage::sample(run);
         (writer.join().expect("the database writer panicked"), samples)
     });
+
     run.log("checking the final state");
     run.judge_requests();
     database::verify(run, &rows);

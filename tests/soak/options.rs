@@ -54,10 +54,12 @@ impl fmt::Display for Options {
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {
-    [('s', 1), ('m', 60), ('h', 3600)].into_iter().find_map(|(unit, seconds)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        Some(Duration::from_secs(seconds) * count)
-    })
+    for (unit, seconds) in [('s', 1), ('m', 60), ('h', 3600)] {
+        if let Some(count) = text.strip_suffix(unit) {
+            return Some(Duration::from_secs(seconds) * count.parse::<u32>().ok()?);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -50,9 +50,11 @@ impl Releases {
         let replicas = run.options.nodes / 2 + 1;
         let create = format!("service create -q {WEB_FLAGS} --replicas {replicas} soak/web:0");
         run.ctl("m1", &create).unwrap();
+
         releases.git.write("token", GitServer::CREDENTIALS);
         let token = releases.git.path("token");
         run.ctl("m1", &format!("secret create git {}", token.display())).unwrap();
+
         releases.push(0);
         let url = releases.git.http_url("shop");
         run.ctl("m1", &format!("stack follow -q --interval 5s --credentials git shop {url}"))
@@ -73,15 +75,18 @@ impl Releases {
 
     /// Builds and rolls out versions of `web` until the run ends. After each, removes the unused images of three nodes.
     pub fn build_and_update(&self, run: &Run, client: &HttpsClient) {
-        let (mut version, nodes) = (0, run.nodes());
+        let mut version = 0;
+        let nodes = run.nodes();
         let mut rotation = nodes.iter().cycle();
         while run.pause(INTERVAL) {
             version += 1;
             run.log(&format!("releasing web {version}"));
+
             run.operate(Kind::Build, |manager| self.build(run, manager, version));
             let update = format!("service update -q --image soak/web:{version} web");
             run.operate(Kind::Update, |manager| run.ctl(manager, &update));
             wait_served(run, client, HOSTS[0], version);
+
             for node in rotation.by_ref().take(3) {
                 let prune = format!("image prune --all --force --node {node}");
                 run.operate(Kind::Prune, |manager| run.ctl(manager, &prune));
@@ -113,11 +118,12 @@ impl Releases {
 /// Waits until a request through each available node returns `version`.
 fn wait_served(run: &Run, client: &HttpsClient, host: &'static str, version: u32) {
     run.require(Invariant::Progress, &format!("{host} serves version {version}"), || {
-        run.available(&run.nodes(), Kind::Https).into_iter().try_for_each(|node| {
-            match client.version(run, node, host)? {
-                served if served == version => Ok(()),
-                served => Err(format!("{node} serves version {served}")),
+        for node in run.available(&run.nodes(), Kind::Https) {
+            let served = client.version(run, node, host)?;
+            if served != version {
+                return Err(format!("{node} serves version {served}"));
             }
-        })
+        }
+        Ok(())
     });
 }

@@ -51,8 +51,11 @@ impl Report {
             let count = outages.iter().filter(|outage| outage.cause == cause).count();
             self.figures.push(format!("{cause:?}: {count} times"));
         }
+
         for kind in Kind::ALL {
-            let (mut latencies, mut explained, mut unexplained) = (Vec::new(), 0, 0);
+            let mut latencies = Vec::new();
+            let mut explained = 0;
+            let mut unexplained = 0;
             for request in requests.iter().filter(|request| request.kind == kind) {
                 let Request { node, period, .. } = request;
                 match &request.error {
@@ -65,6 +68,7 @@ impl Report {
                     }
                 }
             }
+
             if latencies.is_empty() {
                 self.violations.push((Invariant::Progress, format!("no {kind:?} succeeded")));
             }
@@ -82,6 +86,7 @@ impl Report {
         fs::write(dir.join("report.txt"), self.to_string())?;
         fs::write(dir.join("events.txt"), self.events.join("\n"))?;
         fs::write(dir.join("samples.csv"), &self.samples)?;
+
         for host in lab.hosts() {
             let log = lab.log_path(&host.name).map_err(io::Error::other)?;
             fs::copy(log, dir.join(format!("{}.log", host.name)))?;

@@ -30,8 +30,14 @@ pub struct Run {
 
 impl Run {
     pub fn new(cluster: Cluster, options: Options) -> Self {
-        let (report, outages, requests) = Default::default();
-        Self { cluster, options, report, started_at: Instant::now(), outages, requests }
+        Self {
+            cluster,
+            options,
+            report: Mutex::default(),
+            started_at: Instant::now(),
+            outages: Mutex::default(),
+            requests: Mutex::default(),
+        }
     }
 
     /// Restarts the clock, once the workloads are deployed.
@@ -72,10 +78,14 @@ impl Run {
 
     /// Returns the candidates that accept requests of this kind now.
     pub fn available<'a>(&self, candidates: &[&'a str], kind: Kind) -> Vec<&'a str> {
-        let (now, outages) = (self.now(), self.outages.lock());
-        let current = || outages.iter().filter(|outage| outage.period.contains(&now));
-        let is_down = |node: &str| current().any(|o| o.node == node && o.disables_node_for(kind));
-        candidates.iter().copied().filter(|node| !is_down(node)).collect()
+        let now = self.now();
+        let mut available = candidates.to_vec();
+        for outage in self.outages.lock().iter() {
+            if outage.period.contains(&now) && outage.disables_node_for(kind) {
+                available.retain(|node| *node != outage.node);
+            }
+        }
+        available
     }
 
     /// Returns a random available candidate. Only one node is down at a time.
@@ -109,8 +119,12 @@ impl Run {
     ) -> Result<T, String> {
         let start = self.now();
         let result = send();
-        let (period, error) = (start..self.now(), result.as_ref().err().cloned());
-        if let Some(error) = error.as_ref().filter(|_| kind != Kind::Sql) {
+        let period = start..self.now();
+        let error = result.as_ref().err().cloned();
+
+        if kind != Kind::Sql
+            && let Some(error) = &error
+        {
             self.log(&format!(
                 "{kind:?} through {node} failed after {:.1?}: {error}",
                 period.end - start

@@ -78,6 +78,7 @@ impl Outage {
         if self.cause == Cause::DatabaseDown {
             return request.kind == Kind::Sql;
         }
+
         let is_affected = match request.kind {
             // The client does not know which task or leader had a request that was in flight.
             Kind::Https | Kind::Api => request.node == self.node || start < self.injected_at,

@@ -1,6 +1,7 @@
 //! Decides whether resource usage is flat, by comparing the medians of the second and the last quarter of a run. The first
 //! quarter is the warm-up.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::report::Invariant;
@@ -36,18 +37,15 @@ impl Trend {
         nodes: &[&str],
         resource: Resource,
     ) -> Option<Self> {
-        let total = |quarter: u32| {
-            let period = length * quarter / 4..length * (quarter + 1) / 4;
-            let median = |node: &&str| {
-                let samples = samples.iter().filter(|sample| period.contains(&sample.at));
-                let mut values: Vec<u64> =
-                    samples.filter_map(|s| s.nodes.get(*node)?.get(&resource).copied()).collect();
-                values.sort_unstable();
-                values.get(values.len() / 2).copied()
-            };
-            nodes.iter().map(median).sum::<Option<u64>>()
-        };
-        Some(Self { early: total(1)?, late: total(3)? })
+        let second_quarter = length / 4..length * 2 / 4;
+        let last_quarter = length * 3 / 4..length;
+
+        let mut trend = Self { early: 0, late: 0 };
+        for node in nodes {
+            trend.early += median(samples, &second_quarter, node, resource)?;
+            trend.late += median(samples, &last_quarter, node, resource)?;
+        }
+        Some(trend)
     }
 
     fn is_flat(self, margin: u64) -> bool {
@@ -55,19 +53,36 @@ impl Trend {
     }
 }
 
+/// Returns the median usage of a node within `period`, or `None` if it has no samples there.
+fn median(
+    samples: &[Sample],
+    period: &Range<Duration>,
+    node: &str,
+    resource: Resource,
+) -> Option<u64> {
+    let mut values: Vec<u64> = samples
+        .iter()
+        .filter(|sample| period.contains(&sample.at))
+        .filter_map(|sample| sample.nodes.get(node)?.get(&resource).copied())
+        .collect();
+    values.sort_unstable();
+    values.get(values.len() / 2).copied()
+}
+
 /// Checks each long-lived node and the sum of all nodes.
 pub fn judge(run: &Run, samples: &[Sample]) {
-    let trend =
-        |nodes: &[&str], resource| Trend::of(samples, run.options.duration, nodes, resource);
+    let length = run.options.duration;
+
     // In a short run, a node can be down for a whole quarter.
     let mut sampled = run.nodes();
-    sampled.retain(|node| trend(&[*node], Resource::MemoryKib).is_some());
+    sampled.retain(|node| Trend::of(samples, length, &[*node], Resource::MemoryKib).is_some());
     let mut groups = LONG_LIVED_NODES.map(|node| (node.to_owned(), vec![node])).to_vec();
     groups.push((format!("{} nodes", sampled.len()), sampled));
+
     for (resource, margin) in MARGINS {
         let mut figures = Vec::new();
         for (name, nodes) in &groups {
-            let Some(trend) = trend(nodes, resource) else {
+            let Some(trend) = Trend::of(samples, length, nodes, resource) else {
                 run.violate(Invariant::Flatness, format!("{name} has no samples of {resource:?}"));
                 continue;
             };
@@ -79,6 +94,7 @@ pub fn judge(run: &Run, samples: &[Sample]) {
         }
         run.report.lock().figures.push(format!("{resource:?}: {}", figures.join("; ")));
     }
+
     run.report.lock().samples = to_csv(samples);
 }
 
@@ -87,9 +103,9 @@ fn to_csv(samples: &[Sample]) -> String {
     for sample in samples {
         for (node, usage) in &sample.nodes {
             let at = sample.at.as_secs();
-            lines.extend(
-                usage.iter().map(|(name, value)| format!("{at},{node},{name:?},{value}\n")),
-            );
+            for (resource, value) in usage {
+                lines.push(format!("{at},{node},{resource:?},{value}\n"));
+            }
         }
     }
     lines.concat()

@@ -55,33 +55,55 @@ pub fn sample(run: &Run) -> Vec<Sample> {
 pub fn measure_all(run: &Run) -> Sample {
     let entries = fs::read_dir("/proc").expect("failed to list processes").flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let processes: Vec<Process> = pids
-        .map(|pid| (pid, read(pid, "comm").trim_end().to_owned()))
-        .filter(|(_, name)| name.starts_with("swarmd"))
-        .map(|(pid, name)| Process { pid, name, cgroups: read(pid, "cgroup") })
-        .collect();
-    let usage = |node: &str| Some((node.to_owned(), measure(run, node, &processes)?));
-    Sample { at: run.now(), nodes: run.nodes().into_iter().filter_map(usage).collect() }
+    let mut processes = Vec::new();
+    for pid in pids {
+        let name = read(pid, "comm").trim_end().to_owned();
+        if name.starts_with("swarmd") {
+            processes.push(Process { pid, name, cgroups: read(pid, "cgroup") });
+        }
+    }
+
+    let mut sample = Sample { at: run.now(), nodes: BTreeMap::new() };
+    for node in run.nodes() {
+        if let Some(usage) = measure(run, node, &processes) {
+            sample.nodes.insert(node.to_owned(), usage);
+        }
+    }
+    sample
 }
 
+/// Returns the usage of a node, or `None` if its daemon is not running.
 fn measure(run: &Run, node: &str, all: &[Process]) -> Option<Usage> {
     let cgroup = format!("/{}/", run.cluster.lab().host_cgroup(node));
     let processes: Vec<&Process> = all.iter().filter(|p| p.cgroups.contains(&cgroup)).collect();
     let daemon = processes.iter().find(|process| process.name == "swarmd")?.pid;
-    let sum = |field: &str| processes.iter().map(|p| status_field(p.pid, field)).sum::<u64>();
-    let descriptors = processes.iter().flat_map(|p| fs::read_dir(format!("/proc/{}/fd", p.pid)));
+
     let state_dir = run.cluster.state_dir(node);
     let state = state_dir.display().to_string();
-    // The host also inherits the machine's mounts.
-    let is_own = |mount: &&str| mount.contains(&state) || mount.contains(" /run/");
-    let shims = processes.iter().filter(|process| process.name == "swarmd-shim");
     let run_dir = state_dir.with_file_name("run").display().to_string();
     let disk = disk_usage(&["--exclude=volumes", &state, &run_dir]);
+
+    let mut memory = 0;
+    let mut descriptors = 0;
+    let mut threads = 0;
+    for Process { pid, .. } in &processes {
+        memory += status_field(*pid, "RssAnon:");
+        descriptors += fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
+        threads += status_field(*pid, "Threads:");
+    }
+    let shims = processes.iter().filter(|process| process.name == "swarmd-shim");
+
+    // The host also inherits the machine's mounts.
+    let mounts = read(daemon, "mounts");
+    let own_mounts =
+        mounts.lines().filter(|mount| mount.contains(&state) || mount.contains(" /run/"));
+
     Some(Usage::from([
-        (Resource::MemoryKib, sum("RssAnon:")),
-        (Resource::Descriptors, descriptors.flatten().count() as u64),
-        (Resource::Threads, sum("Threads:")),
-        (Resource::Mounts, read(daemon, "mounts").lines().filter(is_own).count() as u64),
+        (Resource::MemoryKib, memory),
+        (Resource::Descriptors, descriptors as u64),
+        (Resource::Threads, threads),
+        (Resource::Mounts, own_mounts.count() as u64),
+        // Each interface has a line that starts with `NAME:`.
         (Resource::Interfaces, read(daemon, "net/dev").matches(':').count() as u64),
         (Resource::Shims, shims.count() as u64),
         (Resource::DiskKib, disk),

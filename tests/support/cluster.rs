@@ -77,6 +77,7 @@ impl Cluster {
         let root = TempDir::with_prefix_in("swarm-e2e-", "/var/tmp")
             .expect("failed to create lab directory");
         let name = format!("e2e{}", NEXT_LAB_ID.fetch_add(1, Ordering::Relaxed));
+
         let mut up = Command::new(binary("swarmctl"));
         up.args(["lab", "up", "--name", &name]).env("SWARM_LAB_ROOT", root.path());
         up.args(["--managers", &options.managers.to_string()]);
@@ -93,6 +94,7 @@ impl Cluster {
         if let Some(level) = options.log_level {
             up.env("SWARMD_LOG", level);
         }
+
         let outcome = Outcome::run(&mut up);
         let lab = Labs::with_root(root.path()).open(&name);
         if outcome.code != Some(0) || lab.is_err() {
@@ -175,8 +177,8 @@ impl Cluster {
     pub fn leader(&self, node: &str) -> Result<String, String> {
         let output =
             self.ctl(node, &["node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}"]);
-        let is_leader = |line: &&str| line.ends_with(" Leader");
-        match output.stdout.lines().find(is_leader).and_then(|line| line.split(' ').next()) {
+        let leader = output.stdout.lines().find(|line| line.ends_with(" Leader"));
+        match leader.and_then(|line| line.split(' ').next()) {
             Some(name) => Ok(name.to_owned()),
             None => Err(format!("{}{}", output.stdout, output.stderr)),
         }
@@ -197,15 +199,17 @@ impl Cluster {
     pub fn running_tasks(&self, node: &str, service: &str) -> Vec<(String, String)> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
         let output = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;
-        let mut running: Vec<(String, String)> = output
-            .lines()
-            .filter_map(|line| {
-                let fields: Vec<&str> = line.split('|').collect();
-                let [name, host, "Running", state] = fields[..] else { return None };
-                let name = name.trim_start_matches([' ', '\\', '_']).to_owned();
-                state.starts_with("Running").then(|| (name, host.to_owned()))
-            })
-            .collect();
+
+        let mut running = Vec::new();
+        for line in output.lines() {
+            let fields: Vec<&str> = line.split('|').collect();
+            let [name, host, "Running", state] = fields[..] else { continue };
+            if state.starts_with("Running") {
+                // As in Docker, the earlier tasks of a slot are indented with ` \_ `.
+                let name = name.trim_start_matches([' ', '\\', '_']);
+                running.push((name.to_owned(), host.to_owned()));
+            }
+        }
         running.sort();
         running
     }
@@ -221,35 +225,41 @@ impl Cluster {
 
     /// Returns the PID of the process called `name` on a node.
     pub fn find_pid(&self, node: &str, name: &str) -> Result<i32, String> {
-        let read_netns = |path: String| std::fs::read_link(path).ok();
-        let node_netns =
-            self.lab().run_in_netns(node, || read_netns("/proc/thread-self/ns/net".into()));
+        let node_netns = self.lab().run_in_netns(node, || netns_of("thread-self"));
         let node_netns = node_netns.expect("node should be running");
-        let pids = std::fs::read_dir("/proc").expect("/proc").flatten();
-        let mut pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let expected = name.get(..MAX_COMM_LEN).unwrap_or(name);
-        let matches = |pid: &i32| {
+
+        let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
+        for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok()) {
             let comm = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            comm.trim() == expected && read_netns(format!("/proc/{pid}/ns/net")) == node_netns
-        };
-        pids.find(matches).ok_or_else(|| format!("no {name} process on {node}"))
+            if comm.trim() == expected && netns_of(&pid.to_string()) == node_netns {
+                return Ok(pid);
+            }
+        }
+        Err(format!("no {name} process on {node}"))
     }
 
     /// Returns the PIDs of the shims in this cluster.
     pub fn shim_pids(&self) -> Vec<u32> {
         let lab_root = self.root.path().display().to_string();
-        let entries = std::fs::read_dir("/proc").expect("/proc");
-        let mut shims: Vec<u32> = entries
-            .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-            .filter(|pid| {
-                let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-                let line = String::from_utf8_lossy(&line).into_owned();
-                line.contains("swarmd-shim") && line.contains(&lab_root)
-            })
-            .collect();
+        let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
+
+        let mut shims = Vec::new();
+        for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
+            let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            let line = String::from_utf8_lossy(&line);
+            if line.contains("swarmd-shim") && line.contains(&lab_root) {
+                shims.push(pid);
+            }
+        }
         shims.sort_unstable();
         shims
     }
+}
+
+/// Identifies the network namespace of `/proc/PROCESS`. Returns `None` if the process has exited.
+fn netns_of(process: &str) -> Option<PathBuf> {
+    std::fs::read_link(format!("/proc/{process}/ns/net")).ok()
 }
 
 /// Writes a wrapper script that runs the daemon with additional flags.

@@ -33,6 +33,7 @@ impl Container {
             // Enter the user namespace; outside it, the container's files have no mapped owner.
             command.arg("-U");
         }
+
         command.args(["--", "/bin/sh", "-c", line]);
         command.env_clear().env("PATH", "/bin:/sbin:/usr/bin:/usr/sbin");
         Outcome::run(&mut command)
@@ -42,6 +43,7 @@ impl Container {
     pub fn in_netns<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/proc/{}/ns/net", self.pid);
         let namespace = File::open(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        // `setns` changes only the calling thread, so the test's own thread stays where it is.
         std::thread::scope(|scope| {
             let thread = scope.spawn(move || {
                 setns(&namespace, CloneFlags::CLONE_NEWNET)
@@ -103,24 +105,34 @@ fn containers_on(cluster: &Cluster, node: &str, service: &str) -> Vec<Container>
     let run_dir = cluster.state_dir(node).with_file_name("run").join("containers");
     let entries = std::fs::read_dir(&state_dir).into_iter().flatten();
     let ids = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    ids.filter_map(|id| {
-        let record = std::fs::read(state_dir.join(&id).join("record.json")).ok()?;
-        let record: Value = serde_json::from_slice(&record).ok()?;
-        if record.pointer("/spec/labels/com.docker.swarm.service.name")? != service {
-            return None;
-        }
-        // The runtime directory is named after a prefix of the ID.
-        let pid = std::fs::read_to_string(run_dir.join(id.get(..16)?).join("pid")).ok()?;
-        let pid = pid.trim().parse().ok()?;
-        let task = record.get("name")?.as_str()?.to_owned();
-        is_alive(pid).then(|| Container { node: node.to_owned(), task, pid })
-    })
-    .collect()
+    ids.filter_map(|id| read_container(&state_dir, &run_dir, &id, node, service)).collect()
+}
+
+/// Returns the container `id` if it belongs to `service` and is running.
+fn read_container(
+    state_dir: &Path,
+    run_dir: &Path,
+    id: &str,
+    node: &str,
+    service: &str,
+) -> Option<Container> {
+    let record = std::fs::read(state_dir.join(id).join("record.json")).ok()?;
+    let record: Value = serde_json::from_slice(&record).ok()?;
+    if record.pointer("/spec/labels/com.docker.swarm.service.name")? != service {
+        return None;
+    }
+
+    // The runtime directory is named after a prefix of the ID.
+    let pid = std::fs::read_to_string(run_dir.join(id.get(..16)?).join("pid")).ok()?;
+    let pid = pid.trim().parse().ok()?;
+    let task = record.get("name")?.as_str()?.to_owned();
+    is_alive(pid).then(|| Container { node: node.to_owned(), task, pid })
 }
 
 /// Returns whether the process exists and is not a zombie.
 fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(Path::new("/proc").join(pid.to_string()).join("stat"));
     let stat = stat.unwrap_or_default();
+    // The state follows the command name, which is in parentheses and can itself contain them.
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }

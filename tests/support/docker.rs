@@ -80,19 +80,22 @@ impl Docker {
             percent_encode(path),
             payload.len()
         );
-        let exchange = || -> std::io::Result<String> {
-            let mut stream = UnixStream::connect(&self.socket)?;
-            stream.set_read_timeout(Some(TIMEOUT))?;
-            stream.write_all(request.as_bytes())?;
-            let mut response = String::new();
-            stream.read_to_string(&mut response)?;
-            Ok(response)
-        };
-        exchange().map_err(|error| format!("{method} {path}: {error}"))
+        self.exchange(&request).map_err(|error| format!("{method} {path}: {error}"))
+    }
+
+    fn exchange(&self, request: &str) -> std::io::Result<String> {
+        let mut stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.write_all(request.as_bytes())?;
+
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     fn request_json(&self, method: &str, path: &str, body: &Value) -> Result<ApiResponse, String> {
         let raw = self.request_raw(method, path, body)?;
+
         let invalid = || format!("{method} {path}: invalid HTTP response: {raw}");
         let (head, body) = raw.split_once("\r\n\r\n").ok_or_else(invalid)?;
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
@@ -107,11 +110,15 @@ impl Docker {
 }
 
 fn percent_encode(path: &str) -> String {
-    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"/?&=-_.~".contains(&byte);
-    let encode_byte = |byte: u8| {
-        if is_unreserved(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }
-    };
-    path.bytes().map(encode_byte).collect()
+    let mut encoded = String::new();
+    for byte in path.bytes() {
+        if byte.is_ascii_alphanumeric() || b"/?&=-_.~".contains(&byte) {
+            encoded.push(char::from(byte));
+        } else {
+            encoded.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    encoded
 }
 
 #[cfg(test)]

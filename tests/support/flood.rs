@@ -55,11 +55,9 @@ impl Cluster {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
             .expect("failed to read process status");
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("RssAnon");
-        line.trim()
-            .trim_end_matches(" kB")
-            .parse::<u64>()
-            .expect("RssAnon should be a number of KiB")
-            << 10
+        let kib: u64 =
+            line.trim().trim_end_matches(" kB").parse().expect("RssAnon should be a number of KiB");
+        kib * 1024
     }
 }
 
@@ -113,18 +111,23 @@ impl Flood {
         let directory = TempDir::new().expect("failed to create temp directory");
         let line = format!("swarmctl client create --role {role} --output files {name}");
         Outcome::run(cluster.shell_command("m1", &line).current_dir(directory.path())).ok();
+
         let path = directory.path().join("files");
         let read =
             |file| std::fs::read_to_string(path.join(file)).expect("failed to read client file");
         let files =
             ClientCredentials::from_pem(&read("ca.pem"), &read("cert.pem"), &read("key.pem"));
-        let (files, host) = (files.expect("invalid client files"), cluster.address(node));
+        let files = files.expect("invalid client files");
+        let host = cluster.address(node);
+
         eventually(&format!("{node} accepts {name}"), || {
             self.block_on(files.connect(&host, 2376)).map(drop).map_err(|error| error.to_string())
         });
+
         let _runtime = self.0.enter();
         Client::with_connector(move || {
-            let (files, host) = (files.clone(), host.clone());
+            let files = files.clone();
+            let host = host.clone();
             async move { files.connect(&host, 2376).await }
         })
     }
@@ -134,12 +137,18 @@ impl Flood {
         let token = cluster.ctl(node, &["join-token", "-q", "worker"]).ok();
         let token: JoinToken = token.parse().expect("invalid join token");
         let address = format!("{}:2377", cluster.address(node));
+
         let root =
             self.block_on(fetch_root(&address, &token)).expect("failed to fetch root certificate");
-        let connect =
-            |_| self.block_on(anonymous_channel(&address, &root)).expect("failed to connect");
-        let channels: Vec<Channel> = (0..ANONYMOUS_CONNECTIONS).map(connect).collect();
-        let (responses, zeros) = (Arc::default(), Bytes::from(vec![0; 4_000_000]));
+        let mut channels = Vec::new();
+        for _ in 0..ANONYMOUS_CONNECTIONS {
+            channels.push(
+                self.block_on(anonymous_channel(&address, &root)).expect("failed to connect"),
+            );
+        }
+
+        let responses = Arc::default();
+        let zeros = Bytes::from(vec![0; 4_000_000]);
         for number in 0..ANONYMOUS_REQUESTS {
             let channel = channels[number % channels.len()].clone();
             // Most messages are below the size limit.
@@ -165,17 +174,13 @@ impl Flood {
 
     /// Opens event streams, and lists objects with expensive filters.
     pub fn start_docker(&self, socket: &Path) -> Arc<ResponseCounts> {
-        let filter = |pattern: fn(usize) -> String, count| {
-            let names: Vec<String> = (0..count).map(pattern).collect();
-            let json = serde_json::json!({"name": names}).to_string();
-            json.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>()
-        };
         let lists = [
-            format!("/networks?filters={}", filter(|n| format!(r"\pL{{{}}}", 150 + n), 12)),
-            format!("/containers/json?filters={}", filter(|n| format!(r"\w{{{}}}", 150 + n), 64)),
+            format!("/networks?filters={}", expensive_filter(r"\pL", 12)),
+            format!("/containers/json?filters={}", expensive_filter(r"\w", 64)),
             "/tasks".to_owned(),
             "/system/df".to_owned(),
         ];
+
         let streams = std::iter::repeat_n("/events".to_owned(), STREAM_COUNT);
         let responses = Arc::default();
         for path in lists.into_iter().cycle().take(POLLER_COUNT).chain(streams) {
@@ -207,15 +212,27 @@ impl Flood {
     }
 }
 
+/// Returns a percent-encoded name filter with `count` distinct regular expressions. Each repeats
+/// the Unicode character class `class` at least 150 times, which makes it expensive to compile.
+fn expensive_filter(class: &str, count: usize) -> String {
+    let names: Vec<String> =
+        (150..150 + count).map(|repeats| format!("{class}{{{repeats}}}")).collect();
+    let json = serde_json::json!({"name": names}).to_string();
+    json.bytes().map(|byte| format!("%{byte:02X}")).collect()
+}
+
 /// Sends a join request whose length prefix announces one byte more than `message` contains.
 async fn send_incomplete_join(mut channel: Channel, message: Bytes) -> Option<bool> {
+    // A gRPC message starts with a compression flag and its length as a big-endian `u32`.
     let length = u32::try_from(message.len() + 1).ok()?;
     let prefix = Bytes::from([&[0], &length.to_be_bytes()[..]].concat());
     let frames = stream::iter([prefix, message].map(|data| Ok::<_, Infallible>(Frame::data(data))));
+
     let request = http::Request::post("/swarm.v1.NodeCa/IssueCertificate")
         .header("content-type", "application/grpc")
         .body(Body::new(StreamBody::new(frames.chain(stream::pending()))));
     let request = request.ok()?;
+
     poll_fn(|cx| channel.poll_ready(cx)).await.ok()?;
     let response = channel.call(request).await.ok()?;
     Some(is_exceeded(&Status::from_header_map(response.headers())?))
@@ -245,6 +262,8 @@ async fn get(socket: PathBuf, path: String) -> Option<bool> {
     // request.
     let _: io::Result<()> =
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
+
+    // The length of `HTTP/1.0 429`.
     let mut status = [0; 12];
     stream.read_exact(&mut status).await.ok()?;
     let _ = timeout(STREAM_HOLD_TIME, stream.read_to_end(&mut Vec::new())).await;

@@ -31,6 +31,7 @@ impl GitServer {
         fs::set_permissions(server.path("www/cgi-bin/git"), Permissions::from_mode(0o755))
             .expect("failed to set permissions");
         server.write("httpd.conf", &format!("/:{}\n", Self::CREDENTIALS));
+
         let dir = server.dir.display();
         let start = format!("busybox httpd -p {HTTP_PORT} -h {dir}/www -c {dir}/httpd.conf");
         cluster.run_on_host(node, &start).ok();
@@ -39,7 +40,8 @@ impl GitServer {
 
     /// Starts sshd on `node`, which must be the node of the HTTP server. Creates the files `user_key` and `known_hosts`.
     pub fn start_ssh(&self, cluster: &Cluster, node: &str) {
-        let (dir, sshd) = (self.dir.display(), find_on_path("sshd"));
+        let dir = self.dir.display();
+        let sshd = find_on_path("sshd");
         let script = format!(
             "cd {dir} && ssh-keygen -q -t ed25519 -N '' -f host_key && ssh-keygen -q -t ed25519 \
              -N '' -f user_key && echo \"[{}]:{SSH_PORT} $(cat host_key.pub)\" >known_hosts && \

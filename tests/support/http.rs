@@ -20,21 +20,25 @@ pub fn get(address: &str, port: u16) -> Result<String, String> {
 pub fn fetch(address: &str, port: u16, url: &str) -> Result<String, String> {
     let (host, path) = url.split_once('/').ok_or("expected HOST/PATH")?;
     let target = SocketAddr::new(address.parse().map_err(|e| format!("{address}: {e}"))?, port);
-    let attempt = || -> io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        // HTTP/1.0 avoids chunked encoding.
-        write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    };
-    let response = attempt().map_err(|e| format!("{target}: {e}"))?;
+    let response = exchange(target, host, path).map_err(|error| format!("{target}: {error}"))?;
+
     let (head, body) = response.split_once("\r\n\r\n").ok_or("invalid HTTP response")?;
     match head.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
         _ => Err(head.to_owned()),
     }
+}
+
+/// Sends a GET request on a new connection and returns the whole response.
+fn exchange(target: SocketAddr, host: &str, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&target, TIMEOUT)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    // HTTP/1.0 avoids chunked encoding.
+    write!(stream, "GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n")?;
+
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 /// A response that [`HttpConnection`] has received.
@@ -80,12 +84,16 @@ impl HttpConnection {
         if self.stream.fill_buf()?.is_empty() {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
+
         let status = self.read_line()?.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.ok_or(io::ErrorKind::InvalidData)?;
         let mut response = HttpResponse { status, ..HttpResponse::default() };
+
+        // The empty line after the headers has no colon.
         while let Some((name, value)) = self.read_line()?.split_once(':') {
             response.headers.insert(name.to_ascii_lowercase(), value.trim().to_owned());
         }
+
         if let Some(length) = response.headers.get("content-length") {
             response.body = self.read_text(length.parse().map_err(io::Error::other)?)?;
         } else if response.headers.contains_key("transfer-encoding") {
@@ -97,6 +105,7 @@ impl HttpConnection {
     fn read_chunks(&mut self) -> io::Result<String> {
         let mut body = String::new();
         loop {
+            // Each chunk is a hexadecimal size, the data and a line break. The last has size 0.
             let size = usize::from_str_radix(&self.read_line()?, 16).map_err(io::Error::other)?;
             body += &self.read_text(size)?;
             self.read_line()?;

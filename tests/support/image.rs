@@ -26,6 +26,7 @@ fn build_archive(name: &str, script: &str) -> PathBuf {
     if archive.exists() {
         return archive;
     }
+
     // Several test processes may build the archive concurrently; the last rename wins.
     let temp_path = dir.join(format!("{name}.{}.tar", std::process::id()));
     Outcome::run(Command::new("sh").arg(workspace().join(script)).arg(&temp_path)).ok();

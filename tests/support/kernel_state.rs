@@ -28,6 +28,7 @@ pub fn check_kernel_state(cluster: &Cluster, services: &[String]) {
             services.iter().all(|name| expected.services.contains_key(name)),
             "all services should be on the network"
         );
+
         let nodes = cluster.lab().hosts().iter().map(|host| host.name.as_str());
         let mismatches: Vec<String> =
             nodes.flat_map(|node| expected.differences(cluster, node)).collect();
@@ -39,20 +40,18 @@ impl ExpectedState {
     fn read(cluster: &Cluster) -> Self {
         let inspect = cluster.ctl("m1", &["network", "inspect", "-v", "net"]).ok();
         let inspect: Value = serde_json::from_str(&inspect).expect("JSON");
-        let text = |value: &Value, key: &str| value[key].as_str().unwrap_or_default().to_owned();
-        let pairs = |list: &Value, key: &str, value: &str| -> BTreeMap<String, String> {
-            let all = list.as_array().into_iter().flatten();
-            all.map(|item| (text(item, key), text(item, value))).collect()
-        };
-        let services = inspect[0]["Services"].as_object().expect("services").iter();
-        let services = services.map(|(name, service)| {
-            let tasks = pairs(&service["Tasks"], "EndpointIP", "Node");
-            (name.clone(), (text(service, "VIP"), tasks))
-        });
+        let network = &inspect[0];
+
+        let mut services = BTreeMap::new();
+        for (name, service) in network["Services"].as_object().expect("services") {
+            let tasks = field_pairs(&service["Tasks"], "EndpointIP", "Node");
+            services.insert(name.clone(), (text_field(service, "VIP"), tasks));
+        }
+
         Self {
-            id: text(&inspect[0], "Id"),
-            services: services.collect(),
-            node_addresses: pairs(&inspect[0]["Peers"], "Name", "Address"),
+            id: text_field(network, "Id"),
+            services,
+            node_addresses: field_pairs(&network["Peers"], "Name", "Address"),
         }
     }
 
@@ -63,6 +62,7 @@ impl ExpectedState {
                 mismatches.push(format!("{node}: {label}: got {actual:?}, expected {expected:?}"));
             }
         };
+
         let client = cluster.wait_container("client", node);
         let vips = vip_backends(cluster, node, &self.id);
         for (name, (virtual_address, tasks)) in &self.services {
@@ -74,6 +74,7 @@ impl ExpectedState {
             let backends = vips.get(virtual_address).cloned().unwrap_or_default();
             compare(format!("backends of {name}"), &tasks, &backends);
         }
+
         let virtual_addresses = self.services.values().map(|(address, _)| address.clone());
         let vips: Addresses = vips.into_keys().collect();
         compare("virtual addresses".into(), &virtual_addresses.collect(), &vips);
@@ -87,17 +88,33 @@ impl ExpectedState {
 
     /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for local ones.
     fn expected_routes(&self, node: &str) -> Addresses {
-        let tasks = self.services.values().flat_map(|(_, tasks)| tasks);
-        let format_route = |(address, host): (&String, &String)| {
+        let mut routes = Addresses::new();
+        for (address, host) in self.services.values().flat_map(|(_, tasks)| tasks) {
             if host == node {
-                address.clone()
+                routes.insert(address.clone());
             } else {
-                format!("{address} via {}", self.node_addresses[host])
+                routes.insert(format!("{address} via {}", self.node_addresses[host]));
             }
-        };
-        let peers = self.node_addresses.iter().filter(|(host, _)| *host != node);
-        tasks.map(format_route).chain(peers.map(|(_, address)| address.clone())).collect()
+        }
+
+        // The other nodes are the gateways, and are reached directly.
+        for (host, address) in &self.node_addresses {
+            if host != node {
+                routes.insert(address.clone());
+            }
+        }
+        routes
     }
+}
+
+fn text_field(object: &Value, key: &str) -> String {
+    object[key].as_str().unwrap_or_default().to_owned()
+}
+
+/// Maps the field `key` of each object in `list` to its field `value`.
+fn field_pairs(list: &Value, key: &str, value: &str) -> BTreeMap<String, String> {
+    let objects = list.as_array().into_iter().flatten();
+    objects.map(|object| (text_field(object, key), text_field(object, value))).collect()
 }
 
 fn run_in_netns(cluster: &Cluster, node: &str, network: &str, line: &str) -> String {
@@ -110,6 +127,8 @@ fn vip_backends(cluster: &Cluster, node: &str, network: &str) -> BTreeMap<String
     let rules = run_in_netns(cluster, node, network, "nft list table ip swarmd");
     let mut vips: BTreeMap<String, Addresses> = BTreeMap::new();
     let mut chain = None;
+
+    // Each VIP has a chain `vip-ADDRESS`, whose DNAT rules name the backends.
     for line in rules.lines().map(str::trim) {
         if let Some(name) = line.strip_prefix("chain ") {
             chain = name.strip_prefix("vip-").map(|rest| rest.trim_end_matches(" {").to_owned());
@@ -126,16 +145,22 @@ fn vip_backends(cluster: &Cluster, node: &str, network: &str) -> BTreeMap<String
 
 fn kernel_routes(cluster: &Cluster, node: &str, network: &str) -> Addresses {
     let output = run_in_netns(cluster, node, network, "ip -4 route list");
-    let route = |line: &str| {
+
+    let mut routes = Addresses::new();
+    for line in output.lines() {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_subnet = fields[0].contains('/') || ["default", "unreachable"].contains(&fields[0]);
-        let is_uplink = fields[0].starts_with("169.254.");
-        let gateway =
-            fields.iter().position(|field| *field == "via").map(|index| fields[index + 1]);
-        (!is_subnet && !is_uplink).then(|| match gateway {
-            Some(gateway) => format!("{} via {gateway}", fields[0]),
-            None => fields[0].to_owned(),
-        })
-    };
-    output.lines().filter_map(route).collect()
+        let destination = fields[0];
+        let is_subnet =
+            destination.contains('/') || ["default", "unreachable"].contains(&destination);
+        let is_uplink = destination.starts_with("169.254.");
+        if is_subnet || is_uplink {
+            continue;
+        }
+
+        routes.insert(match fields.iter().position(|field| *field == "via") {
+            Some(index) => format!("{destination} via {}", fields[index + 1]),
+            None => destination.to_owned(),
+        });
+    }
+    routes
 }

@@ -23,7 +23,9 @@ pub struct Recorder(Weak<Mutex<Vec<u8>>>);
 impl Recorder {
     /// Appends `data`. Returns `false` if the server has been dropped.
     pub fn record(&self, data: &[u8]) -> bool {
-        self.0.upgrade().map(|received| received.lock().extend_from_slice(data)).is_some()
+        let Some(received) = self.0.upgrade() else { return false };
+        received.lock().extend_from_slice(data);
+        true
     }
 
     /// Records a stream until it ends.
@@ -37,7 +39,9 @@ impl Recorder {
     /// Records HTTP requests with their headers, and accepts them.
     pub fn record_http(&self, stream: TcpStream) {
         let mut reader = BufReader::new(stream);
-        let (mut head, mut length) = (String::new(), 0);
+        let mut head = String::new();
+        let mut length = 0;
+
         loop {
             let start = head.len();
             let Ok(1..) = reader.read_line(&mut head) else { return };
@@ -79,13 +83,18 @@ impl Receiver {
     ) -> Self {
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("failed to bind");
         let listener = cluster.lab().run_in_netns(node, bind).expect("host should be up");
+
+        // On Linux, the receive timeout also limits `accept`, so the thread notices a drop.
         let timeout = TimeVal::milliseconds(POLL_INTERVAL.subsec_millis().into());
         setsockopt(&listener, sockopt::ReceiveTimeout, &timeout)
             .expect("failed to configure listener");
+
         Self::spawn(move |recorder| match listener.accept() {
             Ok((stream, _)) => {
+                // An accepted socket inherits the timeout of the listener.
                 stream.set_read_timeout(None).expect("failed to configure connection");
-                let (recorder, serve) = (recorder.clone(), serve.clone());
+                let recorder = recorder.clone();
+                let serve = serve.clone();
                 thread::spawn(move || serve(&recorder, stream));
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -54,6 +54,7 @@ impl<'a> Registry<'a> {
     pub fn start_auth_endpoint(&self) -> AuthRegistry {
         let address = self.cluster.address(&self.node);
         let registry = format!("{address}:{AUTH_PORT}");
+
         let key = rcgen::KeyPair::generate().expect("failed to generate key");
         let mut certificate = rcgen::CertificateParams::new([address.clone()])
             .expect("address should be a valid subject name");
@@ -61,6 +62,7 @@ impl<'a> Registry<'a> {
         certificate.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let certificate_pem =
             certificate.self_signed(&key).expect("failed to sign certificate").pem();
+
         let write_file = |name: &str, text: &str| {
             let path = self.storage.path().join(name);
             fs::write(&path, text).expect("failed to write file");
@@ -74,6 +76,7 @@ impl<'a> Registry<'a> {
         let auth =
             format!("auth: {{htpasswd: {{realm: r, path: {}}}}}", write_file("users", HTPASSWD));
         let server = serve(self.cluster, &self.node, self.storage.path(), &auth, &http);
+
         let connect = || TcpStream::connect(&registry).map_err(|error| error.to_string());
         eventually("the authenticated registry is listening", || {
             self.cluster
@@ -93,6 +96,7 @@ impl<'a> Registry<'a> {
             fs::read(dir.path().join("manifest.json")).expect("failed to read manifest.json");
         let manifest: serde_json::Value =
             serde_json::from_slice(&manifest).expect("manifest should be valid JSON");
+
         let upload_file = |file: &serde_json::Value, media_type: &str| {
             let file = file.as_str().expect("file name should be a string");
             let data = fs::read(dir.path().join(file)).expect("archive should contain the blob");
@@ -105,6 +109,7 @@ impl<'a> Registry<'a> {
             upload_file(&manifest[0]["Config"], "application/vnd.docker.container.image.v1+json");
         let layer =
             upload_file(&manifest[0]["Layers"][0], "application/vnd.oci.image.layer.v1.tar");
+
         let media_type = "application/vnd.oci.image.manifest.v1+json";
         let body = serde_json::json!({
             "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer],
@@ -121,6 +126,7 @@ impl<'a> Registry<'a> {
         let mut tar = Command::new("tar");
         Outcome::run(tar.arg("-C").arg(dir.join("rootfs")).arg("-cf").arg(layer.path()).arg("."))
             .ok();
+
         let upload_file = |path: &Path, media_type: &str| {
             let sum = Outcome::run(Command::new("sha256sum").arg(path)).ok();
             let digest = format!("sha256:{}", sum.split(' ').next().unwrap_or_default());
@@ -130,6 +136,7 @@ impl<'a> Registry<'a> {
         };
         let config = upload_file(&dir.join("config.json"), "application/vnd.docker.plugin.v1+json");
         let layer = upload_file(layer.path(), "application/vnd.oci.image.layer.v1.tar");
+
         let media_type = "application/vnd.docker.distribution.manifest.v2+json";
         let body = serde_json::json!({
             "schemaVersion": 2, "mediaType": media_type, "config": config, "layers": [layer],
@@ -148,9 +155,12 @@ impl<'a> Registry<'a> {
     pub(crate) fn upload_blob(&self, name: &str, digest: &str, data: &[u8]) {
         let start = self.request("POST", &format!("/v2/{name}/blobs/uploads/"), "", &[]);
         let head = start.expect("failed to start upload");
-        let is_location = |line: &&str| line.to_ascii_lowercase().starts_with("location:");
-        let location =
-            head.lines().find(is_location).expect("response should have a Location header");
+
+        // The registry responds with the URL for the data, which already has a query.
+        let location = head
+            .lines()
+            .find(|line| line.to_ascii_lowercase().starts_with("location:"))
+            .expect("response should have a Location header");
         let location = location.split_once(": ").expect("malformed header").1;
         let path = location.trim_start_matches(&format!("http://{REGISTRY_ADDR}"));
         let path = format!("{path}&digest={digest}");
@@ -172,6 +182,7 @@ impl<'a> Registry<'a> {
              {content_type}\r\nContent-Length: {}\r\n\r\n",
             body.len()
         );
+
         let exchange = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect(REGISTRY_ADDR)?;
             stream.set_read_timeout(Some(TIMEOUT))?;
@@ -181,6 +192,7 @@ impl<'a> Registry<'a> {
             stream.read_to_end(&mut response)?;
             Ok(String::from_utf8_lossy(&response).into_owned())
         };
+
         let response =
             self.cluster.lab().run_in_netns(&self.node, exchange).expect("host should be up");
         let response = response.map_err(|error| error.to_string())?;

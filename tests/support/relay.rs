@@ -43,6 +43,7 @@ impl<'c> Relay<'c> {
         };
         let [peer_socket, node_socket] =
             cluster.lab().run_in_netns(node, bind).expect("host should be up");
+
         // Disable connection tracking so that rule changes take effect with the next datagram.
         let rules = format!(
             "table ip relay {{
@@ -53,8 +54,12 @@ impl<'c> Relay<'c> {
             }}"
         );
         cluster.run_on_host(node, &format!("nft '{rules}'")).ok();
-        let (stop, peer) = (Arc::new(AtomicBool::new(false)), Arc::new(OnceLock::new()));
-        let (peer_addr, inward) = (peer.clone(), node_socket.clone());
+
+        let stop = Arc::new(AtomicBool::new(false));
+        // The address of the peer is known once its first datagram has arrived.
+        let peer = Arc::new(OnceLock::new());
+        let peer_addr = peer.clone();
+        let inward = node_socket.clone();
         let to_node = move |from: SocketAddr, datagram: &[u8]| {
             peer_addr.get_or_init(|| from);
             // A failed send is equivalent to packet loss.
@@ -66,6 +71,7 @@ impl<'c> Relay<'c> {
                 let _ = outward.send_to(datagram, peer);
             }
         };
+
         let threads = vec![
             spawn_forwarder(peer_socket, stop.clone(), to_node),
             spawn_forwarder(node_socket, stop.clone(), to_peer),
@@ -92,6 +98,14 @@ impl Drop for Relay<'_> {
     }
 }
 
+/// A datagram that is held back so that later ones overtake it.
+struct Delayed {
+    /// Its number among the received datagrams.
+    position: usize,
+    sender: SocketAddr,
+    payload: Vec<u8>,
+}
+
 /// Spawns a thread that forwards datagrams from `socket`, dropping and delaying some of them.
 fn spawn_forwarder(
     socket: Arc<UdpSocket>,
@@ -100,22 +114,27 @@ fn spawn_forwarder(
 ) -> JoinHandle<usize> {
     socket.set_read_timeout(Some(MAX_DELAY)).expect("failed to set read timeout");
     std::thread::spawn(move || {
-        let (mut datagram, mut count, mut delayed) = (vec![0; 65_536], 0, None);
+        let mut datagram = vec![0; 65_536];
+        let mut count = 0;
+        let mut delayed: Option<Delayed> = None;
+
         while !stop.load(Ordering::Relaxed) {
             let received = socket.recv_from(&mut datagram);
-            let is_due = |(position, ..): &(usize, _, _)| {
-                received.is_err() || count >= position + REORDER_DISTANCE
-            };
-            if let Some((_, sender, pending)) = delayed.take_if(|pending| is_due(pending)) {
-                let pending: Vec<u8> = pending;
-                send(sender, &pending);
+
+            // After a timeout, no further datagrams may come to overtake the delayed one.
+            let is_idle = received.is_err();
+            if let Some(due) =
+                delayed.take_if(|held| is_idle || count >= held.position + REORDER_DISTANCE)
+            {
+                send(due.sender, &due.payload);
             }
+
             let Ok((length, sender)) = received else { continue };
             count += 1;
             match datagram.get(..length).unwrap_or_default() {
                 _ if count % DROP_EVERY == 0 => {}
                 payload if count % DELAY_EVERY == 0 && delayed.is_none() => {
-                    delayed = Some((count, sender, payload.to_vec()));
+                    delayed = Some(Delayed { position: count, sender, payload: payload.to_vec() });
                 }
                 payload => send(sender, payload),
             }

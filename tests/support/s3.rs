@@ -32,12 +32,14 @@ impl S3Server {
         isolate_network();
         Outcome::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"])).ok();
         let data = TempDir::new_in("/var/tmp").expect("failed to create data directory");
+
         let mut weed = Command::new("unshare");
         // The server creates sockets with fixed names in /tmp. Open the program first, in case it is in /tmp too.
         let script = r#"exec 3<"$0" && mount -t tmpfs tmpfs /tmp && exec /dev/fd/3 "$@""#;
         weed.args(["--mount", "sh", "-c", script]).arg(find_tool("weed"));
         weed.args(["server", "-s3", "-master.volumeSizeLimitMB=512", "-volume.max=100"]);
         weed.arg(format!("-ip={ADDRESS}")).arg(format!("-dir={}", data.path().display()));
+
         let process = BackgroundProcess::start(weed.envs(Self::CREDENTIALS));
         eventually("the S3 server accepts an object", create_bucket);
         Self { _process: process, _data: data }

@@ -77,6 +77,7 @@ impl<'a> SignedImages<'a> {
         let layer_type = "application/vnd.oci.image.layer.v1.tar";
         let base = self.put_blob(repository, layer_type, &self.base_layer);
         let marker = self.put_blob(repository, layer_type, &marker_layer());
+
         let mut config = self.config.clone();
         config["rootfs"]["diff_ids"] = json!([base["digest"], marker["digest"]]);
         config.as_object_mut().unwrap().remove("history");
@@ -84,6 +85,7 @@ impl<'a> SignedImages<'a> {
         let config = self.put_blob(repository, config_type, config.to_string().as_bytes());
         let manifest = json!({ "config": config, "layers": [base, marker] });
         let manifest = self.put_manifest(repository, "1", MANIFEST_TYPE, manifest);
+
         TestImage {
             repository: repository.to_owned(),
             reference: format!("{REGISTRY_ADDR}/{repository}:1"),
@@ -109,6 +111,7 @@ impl<'a> SignedImages<'a> {
     pub fn forgeries(&self, prefix: &str) -> Vec<TestImage> {
         let name = |kind: &str| format!("{prefix}/{kind}");
         let source = self.signed(&name("source"));
+        // The unsigned push below moves the tag away from this signed image.
         self.signed(&name("moved-tag"));
         vec![
             self.unsigned(&name("unsigned")),
@@ -146,7 +149,9 @@ impl<'a> SignedImages<'a> {
     }
 
     fn with_signature_of_other_image(&self, repository: &str) -> TestImage {
-        let (source, image) = (self.signed(repository), self.unsigned(repository));
+        let source = self.signed(repository);
+        let image = self.unsigned(repository);
+
         let tags = self.repository_dir(repository).join("_manifests/tags");
         for suffix in ["", ".sig"] {
             let tag_dir = |image: &TestImage| tags.join(image.referrers_tag() + suffix);
@@ -191,8 +196,11 @@ impl<'a> SignedImages<'a> {
         media_type: &str,
         mut body: Value,
     ) -> Value {
-        (body["schemaVersion"], body["mediaType"]) = (json!(2), json!(media_type));
-        let (path, body) = (format!("/v2/{repository}/manifests/{tag}"), body.to_string());
+        body["schemaVersion"] = json!(2);
+        body["mediaType"] = json!(media_type);
+        let body = body.to_string();
+
+        let path = format!("/v2/{repository}/manifests/{tag}");
         self.registry.request("PUT", &path, media_type, body.as_bytes()).unwrap();
         descriptor(media_type, body.as_bytes())
     }

@@ -31,17 +31,20 @@ impl SshHosts {
             keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(hosts.path(key));
             Outcome::run(&mut keygen).ok();
         }
+
         let mut config = String::new();
         for host in hosts.cluster.lab().hosts() {
             hosts.convert(&host.name);
             config += &format!("Host {0} {0}-*\nHostName {1}\n", host.name, host.address);
         }
+
         let dir = hosts.path("").display().to_string();
         config += &format!(
             "Host *\nIdentityFile {dir}user\nIdentitiesOnly yes\nLogLevel ERROR\n\
              StrictHostKeyChecking accept-new\nUserKnownHostsFile {dir}known_hosts\n"
         );
         fs::write(hosts.path("config"), config).expect("failed to write file");
+
         let ssh = format!("exec {} -F {dir}config \"$@\"", find_on_path("ssh").display());
         hosts.write_script("bin/ssh", &ssh);
         hosts
@@ -52,8 +55,10 @@ impl SshHosts {
         let pid = self.cluster.find_pid(host, "swarmd").expect("daemon should be running");
         let args = fs::read_to_string(format!("/proc/{pid}/cmdline")).expect("/proc");
         let cgroup = args.split('\0').skip_while(|arg| *arg != "--cgroup-parent").nth(1);
+
         let lab = self.cluster.lab();
         lab.stop(host).expect("failed to stop daemon");
+
         let sudo = find_tool("sudo/usr/bin/sudo");
         let mut setup = lab.command(host, "sh").expect("host should be running");
         setup.args(["-c", SETUP_SCRIPT, "setup"]).arg(self.path(host)).arg(self.path(""));

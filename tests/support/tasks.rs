@@ -63,12 +63,13 @@ impl Cluster {
 
     /// Returns the PID of the main process of every container in the cluster.
     pub fn container_pids(&self) -> BTreeSet<u32> {
-        let children = |shim: u32| {
+        let mut pids = BTreeSet::new();
+        for shim in self.shim_pids() {
             let path = format!("/proc/{shim}/task/{shim}/children");
-            std::fs::read_to_string(path).unwrap_or_default()
-        };
-        let lists: Vec<String> = self.shim_pids().into_iter().map(children).collect();
-        lists.iter().flat_map(|list| list.split(' ')).filter_map(|pid| pid.parse().ok()).collect()
+            let children = std::fs::read_to_string(path).unwrap_or_default();
+            pids.extend(children.split(' ').filter_map(|pid| pid.parse::<u32>().ok()));
+        }
+        pids
     }
 }
 
@@ -78,14 +79,14 @@ fn unquote(error: &str) -> &str {
 }
 
 fn parse_row(line: &str) -> Option<TaskRow> {
-    let mut fields = line.splitn(5, '|').map(str::to_owned);
-    let mut next = || fields.next();
-    let (name, node, desired_state, state, error) = (next()?, next()?, next()?, next()?, next()?);
+    let fields: Vec<&str> = line.splitn(5, '|').collect();
+    let [name, node, desired_state, state, error] = fields[..] else { return None };
     Some(TaskRow {
+        // As in Docker, the earlier tasks of a slot are indented with ` \_ `.
         name: name.trim_start_matches([' ', '\\', '_']).to_owned(),
-        node,
-        desired_state,
+        node: node.to_owned(),
+        desired_state: desired_state.to_owned(),
         current_state: state.split(' ').next().unwrap_or_default().to_owned(),
-        error: unquote(&error).to_owned(),
+        error: unquote(error).to_owned(),
     })
 }

@@ -30,6 +30,7 @@ impl Terminal {
         let pty = openpty(&size, None).expect("failed to open pty");
         let slave_path = ttyname(&pty.slave).expect("failed to get pty name");
         let slave = || Stdio::from(pty.slave.try_clone().expect("failed to duplicate pty slave"));
+
         // Make the pty the controlling terminal of a new session, so that keys such as Ctrl-C generate signals.
         let mut setsid = Command::new("setsid");
         setsid.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
@@ -40,17 +41,19 @@ impl Terminal {
             };
         }
         let child = setsid.stdin(slave()).stdout(slave()).stderr(slave()).spawn();
+
         let output_text = Arc::<Mutex<String>>::default();
         let pty_master = File::from(pty.master);
-        let shared =
-            (pty_master.try_clone().expect("failed to duplicate pty master"), output_text.clone());
+        let mut output = pty_master.try_clone().expect("failed to duplicate pty master");
+        let screen = output_text.clone();
         std::thread::spawn(move || {
-            let ((mut output, screen), mut buffer) = (shared, [0; 4096]);
+            let mut buffer = [0; 4096];
             // The read fails once the command has closed the slave side.
             while let Ok(count @ 1..) = output.read(&mut buffer) {
                 screen.lock().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
+
         Self {
             child: child.expect("failed to start setsid"),
             pty_master,

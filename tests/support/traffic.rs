@@ -55,7 +55,9 @@ impl LoadReport {
 impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slowest = self.latencies.iter().max().copied().unwrap_or_default();
-        let (total, failed, rate) = (self.total(), self.failed.len(), self.rate());
+        let total = self.total();
+        let failed = self.failed.len();
+        let rate = self.rate();
         write!(f, "{total} requests, {rate:.0}/s, {failed} failed, max latency {slowest:.1?}")
     }
 }
@@ -76,8 +78,11 @@ pub fn under_route_load<T>(
     per_second: u32,
     work: impl FnOnce() -> T,
 ) -> (LoadReport, T) {
-    let to = |address: &String| SocketAddr::new(address.parse().expect("invalid address"), 80);
-    let targets: Vec<_> = addresses.iter().map(|a| Target { from: None, to: to(a) }).collect();
+    let mut targets = Vec::new();
+    for address in addresses {
+        let to = SocketAddr::new(address.parse().expect("invalid address"), 80);
+        targets.push(Target { from: None, to });
+    }
     run_load(&targets, Some(host), per_second, work)
 }
 
@@ -89,29 +94,32 @@ fn run_load<T>(
 ) -> (LoadReport, T) {
     let client_count = u32::try_from(targets.len()).expect("too many targets") * CLIENTS_PER_TARGET;
     let interval = Duration::from_secs(1) * client_count / per_second;
-    let (start, stop) = (Instant::now(), AtomicBool::new(false));
-    let client = |target: &Target<'_>, number: u32| {
-        // Stagger the clients' start times.
-        let first_request_at = start + interval * number / client_count;
-        let keep_alive = number < client_count / 2;
-        let run = || {
-            let mut idle = None;
-            let send = || match host {
-                Some(host) => send_routed(target.to, host, keep_alive, &mut idle),
-                None => send_request(target.to),
-            };
-            run_client(target.to, send, (start, first_request_at), interval, &stop)
-        };
-        target.from.map_or_else(run, |container| container.in_netns(run))
-    };
+    let start = Instant::now();
+    let stop = AtomicBool::new(false);
+
     scope(|scope| {
-        let assignments = targets.iter().cycle().zip(0..client_count);
-        let client = &client;
-        let handles: Vec<_> = assignments
-            .map(|(target, number)| scope.spawn(move || client(target, number)))
-            .collect();
+        let mut handles = Vec::new();
+        for (target, number) in targets.iter().cycle().zip(0..client_count) {
+            let client = Client {
+                to: target.to,
+                host,
+                keep_alive: number < client_count / 2,
+                start,
+                // Stagger the clients' start times.
+                first_request_at: start + interval * number / client_count,
+                interval,
+                stop: &stop,
+            };
+            handles.push(scope.spawn(move || match target.from {
+                Some(container) => container.in_netns(|| client.run()),
+                None => client.run(),
+            }));
+        }
+
+        // The scope waits for the clients, so they must be stopped even if `work` panics.
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
         stop.store(true, Ordering::Relaxed);
+
         let mut combined = LoadReport::default();
         for client in handles {
             let report = client.join().expect("client thread panicked");
@@ -123,30 +131,51 @@ fn run_load<T>(
     })
 }
 
-fn run_client(
+/// A client that sends one request at a time.
+struct Client<'a> {
     to: SocketAddr,
-    mut send: impl FnMut() -> io::Result<()>,
-    (start, first_request_at): (Instant, Instant),
+    /// The host of the route, or `None` for requests to a port of the service.
+    host: Option<&'a str>,
+    /// Whether requests to a route reuse the connection.
+    keep_alive: bool,
+    /// Start of the run, to which the times of failures are relative.
+    start: Instant,
+    first_request_at: Instant,
     interval: Duration,
-    stop: &AtomicBool,
-) -> LoadReport {
-    let (mut report, mut next_request_at) = (LoadReport::default(), first_request_at);
-    while !stop.load(Ordering::Relaxed) {
-        let now = Instant::now();
-        if next_request_at > now {
-            park_timeout(next_request_at - now);
-            continue;
-        }
-        next_request_at = (next_request_at + interval).max(now - MAX_LAG);
-        match send() {
-            Ok(()) => report.latencies.push(now.elapsed()),
-            Err(error) => {
-                let (offset, elapsed) = (now - start, now.elapsed());
-                report.failed.push(format!("{offset:.2?} {to} after {elapsed:.1?}: {error}"));
+    stop: &'a AtomicBool,
+}
+
+impl Client<'_> {
+    /// Sends requests until `stop` is set.
+    fn run(&self) -> LoadReport {
+        let to = self.to;
+        let mut report = LoadReport::default();
+        let mut next_request_at = self.first_request_at;
+        let mut idle = None;
+
+        while !self.stop.load(Ordering::Relaxed) {
+            let now = Instant::now();
+            if next_request_at > now {
+                park_timeout(next_request_at - now);
+                continue;
+            }
+            next_request_at = (next_request_at + self.interval).max(now - MAX_LAG);
+
+            let result = match self.host {
+                Some(host) => send_routed(to, host, self.keep_alive, &mut idle),
+                None => send_request(to),
+            };
+            match result {
+                Ok(()) => report.latencies.push(now.elapsed()),
+                Err(error) => {
+                    let offset = now - self.start;
+                    let elapsed = now.elapsed();
+                    report.failed.push(format!("{offset:.2?} {to} after {elapsed:.1?}: {error}"));
+                }
             }
         }
+        report
     }
-    report
 }
 
 fn send_request(to: SocketAddr) -> io::Result<()> {
@@ -170,7 +199,11 @@ fn send_routed(
 ) -> io::Result<()> {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
     let is_reused = idle.is_some();
-    let mut connection = idle.take().map_or_else(|| HttpConnection::open(to), Ok)?;
+    let mut connection = match idle.take() {
+        Some(connection) => connection,
+        None => HttpConnection::open(to)?,
+    };
+
     let response = match connection.get(&format!("{host}/"), &[]) {
         Err(e)
             if is_reused
@@ -180,7 +213,10 @@ fn send_routed(
         }
         response => response?,
     };
-    *idle = Some(connection).filter(|_| keep_alive);
+
+    if keep_alive {
+        *idle = Some(connection);
+    }
     match response.status {
         200 => Ok(()),
         _ => Err(io::Error::other(format!("{response:?}"))),

@@ -35,8 +35,12 @@ pub async fn run(dispatcher: Dispatcher, node_id: String, cancel: CancellationTo
 
 fn node_request<T>(node_id: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
-    let (node_id, cluster_id) = (node_id.to_owned(), crate::CLUSTER_ID.to_owned());
-    request.extensions_mut().insert(Caller::Node { node_id, role: NodeRole::Worker, cluster_id });
+    let caller = Caller::Node {
+        node_id: node_id.to_owned(),
+        role: NodeRole::Worker,
+        cluster_id: crate::CLUSTER_ID.to_owned(),
+    };
+    request.extensions_mut().insert(caller);
     request
 }
 
@@ -47,6 +51,7 @@ async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
     let session_id = session.next().await.ok_or_else(closed)??.session_id;
     let request = node_request(node_id, AssignmentsRequest { session_id: session_id.clone() });
     let mut assignments = dispatcher.assignments(request).await?.into_inner();
+
     let mut next_heartbeat = tokio::time::Instant::now();
     let mut updates = Vec::new();
     loop {
@@ -63,8 +68,10 @@ async fn serve(dispatcher: &Dispatcher, node_id: &str) -> Result<(), Status> {
                 next_heartbeat = tokio::time::Instant::now() + period;
             }
             () = tokio::time::sleep(STATUS_BATCH_DELAY), if !updates.is_empty() => {
-                let (session_id, updates) = (session_id.clone(), std::mem::take(&mut updates));
-                let request = UpdateTaskStatusRequest { session_id, updates };
+                let request = UpdateTaskStatusRequest {
+                    session_id: session_id.clone(),
+                    updates: std::mem::take(&mut updates),
+                };
                 dispatcher.update_task_status(node_request(node_id, request)).await?;
             }
         }

@@ -30,7 +30,8 @@ use tonic::transport::Server;
 
 /// Serves the control, watch and usage services on `socket` until dropped.
 pub async fn serve(socket: PathBuf, replica: Replica, leader_state: watch::Receiver<LeaderState>) {
-    let (store, managers) = (replica.store(), Managers::Replicated(replica));
+    let store = replica.store();
+    let managers = Managers::Replicated(replica);
     let control = Control::new(store.clone(), managers.clone(), Clock::system());
     let connections = UnixListenerStream::new(UnixListener::bind(socket).unwrap());
     Server::builder()

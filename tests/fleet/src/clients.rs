@@ -41,12 +41,15 @@ pub async fn run(
         let request = ListTasksRequest { service_ids, ..ListTasksRequest::default() };
         call!(client, list_tasks, request).unwrap();
     };
+
     let (service_ls, service_ps, polls, updates) = tokio::join!(
         repeat(COMMAND_INTERVAL, &done, list_services),
         repeat(COMMAND_INTERVAL, &done, list_tasks),
         repeat(POLL_INTERVAL, &done, || poll(&client)),
         follow(&client, tasks),
     );
+
+    // A new subscription has to load the whole cluster first.
     let started_at = Instant::now();
     follow(&client, tasks).await;
     vec![
@@ -66,7 +69,8 @@ async fn repeat<F: Future<Output = ()>>(
 ) -> Vec<Duration> {
     let mut latencies = Vec::new();
     loop {
-        let (started_at, is_last) = (Instant::now(), done.is_cancelled());
+        let started_at = Instant::now();
+        let is_last = done.is_cancelled();
         request().await;
         latencies.push(started_at.elapsed());
         if is_last {
@@ -87,8 +91,11 @@ async fn poll(client: &Client) {
 /// changes of that number.
 async fn follow(client: &Client, tasks: u64) -> Vec<Duration> {
     let mut updates = Subscription::start(client.clone().into(), Selection::Cluster);
-    let (mut cache, mut intervals) = (Cache::default(), Vec::new());
-    let (mut shown, mut shown_at) = (0, Instant::now());
+    let mut cache = Cache::default();
+    let mut intervals = Vec::new();
+    let mut shown = 0;
+    let mut shown_at = Instant::now();
+
     while shown < tasks {
         let update = timeout(WAIT_TIMEOUT, updates.next()).await.unwrap();
         if let Update::Disconnected(error) = &update {
@@ -98,7 +105,8 @@ async fn follow(client: &Client, tasks: u64) -> Vec<Duration> {
         let (running, _) = cache.replica_totals();
         if running != shown {
             intervals.push(shown_at.elapsed());
-            (shown, shown_at) = (running, Instant::now());
+            shown = running;
+            shown_at = Instant::now();
         }
     }
     intervals

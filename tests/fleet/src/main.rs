@@ -89,11 +89,14 @@ fn main() -> Result<(), &'static str> {
             Ok(())
         }
         [dir, agents, tasks, ref flags @ ..] if matches!(flags, [] | ["--no-clients"]) => {
-            let parse = |size: &str| size.parse::<NonZeroUsize>().map_err(|_| USAGE);
-            let (agents, tasks) = (parse(agents)?.get(), parse(tasks)?.get());
+            let agents = agents.parse::<NonZeroUsize>().map_err(|_| USAGE)?.get();
+            let tasks = tasks.parse::<NonZeroUsize>().map_err(|_| USAGE)?.get();
             let workload = Workload { agents, tasks, has_clients: flags.is_empty() };
+
             std::fs::create_dir(dir).map_err(|_| "DIR must be a new directory")?;
-            let (_scratch, api) = (ScratchDir(dir), Runtime::new().unwrap());
+            let _scratch = ScratchDir(dir);
+
+            let api = Runtime::new().unwrap();
             let result = runtime.block_on(measure(Path::new(dir), api.handle(), workload));
             // Freeing millions of tasks would take longer than exiting.
             std::mem::forget((api, runtime));
@@ -117,11 +120,14 @@ async fn measure(dir: &Path, api: &Handle, workload: Workload) -> Result<(), &'s
     let cancel = CancellationToken::new();
     let mut state = start_leader(&replica, &cancel).await;
     let dispatcher = state.borrow().services().unwrap().dispatcher.clone();
-    let (store, socket) = (replica.store(), dir.join("api.sock"));
+
+    let store = replica.store();
+    let socket = dir.join("api.sock");
     api.spawn(api::serve(socket.clone(), replica, state.clone()));
+
     let run = async {
         register_agents(&store, &dispatcher, &cancel, workload).await;
-        run_tasks(&store, (api, socket), workload).await;
+        run_tasks(&store, api, socket, workload).await;
     };
     tokio::select! {
         () = run => {}
@@ -129,6 +135,7 @@ async fn measure(dir: &Path, api: &Handle, workload: Workload) -> Result<(), &'s
             return Err("the leader lost leadership");
         }
     }
+
     print_usage("leader including agents and clients", std::process::id(), workload);
     print_usage("follower", followers[0].pid(), workload);
     cancel.cancel();
@@ -154,23 +161,29 @@ async fn register_agents(
         tokio::spawn(agent::run(dispatcher.clone(), node_id(number), cancel.clone()));
     }
     progress::wait_for_nodes(store, workload.agents).await;
+
     workload.print_metric("all agents registered", "s", start.elapsed().as_secs_f64());
     let (memory, _) = progress::memory_usage_mib(std::process::id());
     workload.print_metric("memory of the leader and agents without tasks", "MiB", memory);
 }
 
 /// Deploys the tasks while the clients use the API at `socket`, and prints the timings.
-async fn run_tasks(store: &Store, (api, socket): (&Handle, PathBuf), workload: Workload) {
+async fn run_tasks(store: &Store, api: &Handle, socket: PathBuf, workload: Workload) {
     let tasks = workload.tasks;
-    let (start, done) = (Instant::now(), CancellationToken::new());
+    let start = Instant::now();
+    let done = CancellationToken::new();
     deploy(store, tasks).await;
+
+    // The clients query the first service, so they start after it has been created.
     let clients = workload
         .has_clients
         .then(|| api.spawn(clients::run(socket, service_name(0), tasks as u64, done.clone())));
+
     progress::wait_for_tasks(store, tasks, progress::assigned).await;
     workload.print_metric("all tasks assigned", "s", start.elapsed().as_secs_f64());
     progress::wait_for_tasks(store, tasks, progress::running).await;
     workload.print_metric("all tasks reported running", "s", start.elapsed().as_secs_f64());
+
     done.cancel();
     progress::verify(&store.view(), tasks);
     let Some(clients) = clients else { return };

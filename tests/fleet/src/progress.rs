@@ -44,6 +44,7 @@ pub async fn wait_for_nodes(store: &Store, nodes: usize) {
     let done = async {
         while store.view().all::<Node>().filter(|node| node.is_ready()).count() < nodes {
             if commits.next().await.is_err() {
+                // The subscription fell behind. Only the current state matters here.
                 commits.resync();
             }
         }

@@ -36,6 +36,7 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
     let leader = open(1, &free_addr(), dir).await;
     leader.bootstrap(1).await.unwrap();
     leader.watch_leadership().wait_for(|l| l.is_leader).await.unwrap();
+
     let mut followers = Vec::new();
     for id in 2..=3 {
         let addr = free_addr();
@@ -46,8 +47,10 @@ pub async fn start(dir: &Path) -> (Replica, Vec<Follower>) {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
+        // The guard comes first, so that a failed assertion kills the child.
         followers.push(Follower(child));
         assert_eq!(ready.trim_end(), "ready");
         leader.add_member(Member { raft_id: id, node_id: manager_name(id), addr }).await.unwrap();

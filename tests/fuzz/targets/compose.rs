@@ -15,6 +15,7 @@ pub fn check(text: &str) {
         variables: [("TAG".to_owned(), "1".to_owned())].into(),
         ..LoadOptions::new(files)
     };
+
     let _ = render(&options, false);
     let Ok(stack) = load(&options) else { return };
     let rendered = render(&options, true).expect("loaded stack should render");

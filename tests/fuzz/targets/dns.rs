@@ -34,19 +34,24 @@ pub fn check(input: &[u8]) {
     let [flags, high, low, rest @ ..] = input else { return };
     let length = usize::from(u16::from_be_bytes([*high, *low])).min(rest.len());
     let (query, upstream) = rest.split_at(length);
+
     let (transport, max_len) = match flags & 1 {
         0 => (Transport::Udp, MAX_UDP_SIZE),
         _ => (Transport::Tcp, usize::from(u16::MAX)),
     };
+
     let mut random = StdRng::seed_from_u64(1);
     if let Decision::Reply(reply) =
         handle_query(query, transport, &ZONES, flags >> 1 & 1, &mut random)
     {
+        // The first two bytes are the ID, which a reply must repeat.
         assert!(reply.len() <= max_len && reply[..2] == query[..2]);
         Message::from_vec(&reply).expect("reply should be well-formed");
     }
+
     let _ = error_response(query, ResponseCode::ServFail);
-    let (cache, now) = (Cache::default(), Instant::now());
+    let cache = Cache::default();
+    let now = Instant::now();
     cache.put(&SERVERS, transport, query, upstream, now);
     if let Some(cached) = cache.get(&SERVERS, transport, query, now + Duration::from_millis(1)) {
         assert!(cached.len() == upstream.len() && cached[..2] == query[..2]);

@@ -24,6 +24,7 @@ pub fn check(text: &str) {
         }
         Err(error) => assert!(error.line > 0 && !error.kind.to_string().is_empty()),
     }
+
     let (patterns, path) = text.rsplit_once('\n').unwrap_or((text, "a/b"));
     let _ = parse_trigger(path, 1);
     if let Ok(ignore) = Ignore::parse(patterns) {

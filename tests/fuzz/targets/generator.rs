@@ -25,15 +25,20 @@ const FIELD_LEN: usize = 100;
 
 /// Builds the archive, without trailing zero blocks.
 pub fn archive(input: &[u8], separator: u8) -> Vec<u8> {
-    let (mut archive, mut digests): (Vec<u8>, Vec<String>) = Default::default();
+    let mut archive = Vec::<u8>::new();
+    let mut digests = Vec::new();
     for entry in input.split(|byte| *byte == separator) {
         let mut parts = entry.splitn(4, |byte| *byte == separator - 1);
-        let mut part = || parts.next().unwrap_or_default();
-        let (head, name, link, content) = (part(), part(), part(), part());
+        let head = parts.next().unwrap_or_default();
+        let name = parts.next().unwrap_or_default();
+        let link = parts.next().unwrap_or_default();
+        let content = parts.next().unwrap_or_default();
+
         let content = match head.first() {
             Some(&ARCHIVE) if separator != SEPARATOR => self::archive(content, SEPARATOR),
             _ => with_digests(content, &digests),
         };
+
         digests.push(sha256_hex(&content));
         let header = header(head, &with_digests(name, &digests), link, content.len());
         archive.extend(header.as_bytes());
@@ -51,17 +56,25 @@ fn header(head: &[u8], name: &[u8], link: &[u8], size: usize) -> Header {
     header.set_uid(0);
     header.set_gid(0);
     header.set_size(size as u64);
-    let mut put = |offset: usize, text: &[u8], max_len: usize| {
-        let bytes = header.as_mut_bytes().iter_mut().skip(offset).take(max_len);
-        bytes.zip(text).for_each(|(byte, new)| *byte = *new);
-    };
-    put(NAME_OFFSET, name, FIELD_LEN);
-    put(LINK_OFFSET, link, FIELD_LEN);
+
+    overwrite(&mut header, NAME_OFFSET, name, FIELD_LEN);
+    overwrite(&mut header, LINK_OFFSET, link, FIELD_LEN);
     if let [high, low, bytes @ ..] = patch {
-        put(usize::from(u16::from_be_bytes([*high, *low])), bytes, BLOCK_SIZE);
+        let offset = usize::from(u16::from_be_bytes([*high, *low]));
+        overwrite(&mut header, offset, bytes, BLOCK_SIZE);
     }
+
+    // The checksum comes last, so that it is valid for the patched header.
     header.set_cksum();
     header
+}
+
+/// Writes at most `max_len` bytes of `data` at `offset`, and drops those beyond the header.
+fn overwrite(header: &mut Header, offset: usize, data: &[u8], max_len: usize) {
+    let bytes = header.as_mut_bytes().iter_mut().skip(offset).take(max_len);
+    for (byte, new) in bytes.zip(data) {
+        *byte = *new;
+    }
 }
 
 /// Replaces digest placeholders with the corresponding digests.

@@ -23,6 +23,7 @@ pub fn check(input: &[u8]) {
     let dir = std::path::absolute("log").expect("working directory should exist");
     fs::create_dir_all(&dir).expect("failed to create directory");
     let tail = LogOptions { tail: Some(u64::from(*tail_len)), ..LogOptions::default() };
+
     if kind & 1 == 0 {
         // Produce lines that exceed the record size.
         let first = first.repeat(usize::from(kind >> 1) + 1);
@@ -44,6 +45,7 @@ pub fn check(input: &[u8]) {
             let _ = lines(&dir, options);
         }
     }
+
     fs::remove_dir_all(&dir).expect("failed to remove directory");
 }
 
@@ -71,17 +73,21 @@ fn contents(lines: &[LogLine]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for line in lines {
         bytes.extend_from_slice(&line.data);
-        bytes.extend((!line.partial).then_some(b'\n'));
+        if !line.partial {
+            bytes.push(b'\n');
+        }
     }
     bytes
 }
 
+/// Counts the complete lines, and a last line without a line break.
+fn count_lines(lines: &[LogLine]) -> usize {
+    let is_unterminated = lines.last().is_some_and(|line| line.partial);
+    lines.iter().filter(|line| !line.partial).count() + usize::from(is_unterminated)
+}
+
 /// Checks that the tail has the requested number of lines and starts at a line boundary.
 fn check_tail(lines: &[LogLine], tail: &[LogLine], tail_len: u8) {
-    let count_lines = |lines: &[LogLine]| {
-        let is_unterminated = lines.last().is_some_and(|line| line.partial);
-        lines.iter().filter(|line| !line.partial).count() + usize::from(is_unterminated)
-    };
     let before = lines.strip_suffix(tail).expect("tail should be a suffix of the log");
     assert_eq!(count_lines(tail), count_lines(lines).min(usize::from(tail_len)));
     assert!(tail.is_empty() || before.last().is_none_or(|line| !line.partial));

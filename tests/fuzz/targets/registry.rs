@@ -30,6 +30,7 @@ pub fn check(input: &[u8]) {
         1 => RegistryAuth::new("user", "password", ""),
         _ => RegistryAuth::new("", "", "token"),
     };
+
     let mut responses = responses(rest);
     store::with(async |store| {
         tokio::spawn(async {
@@ -54,7 +55,8 @@ pub fn check(input: &[u8]) {
 type Responses = VecDeque<(String, Vec<u8>)>;
 
 fn responses(input: &[u8]) -> Responses {
-    let (mut responses, mut digests) = (Responses::new(), Vec::new());
+    let mut responses = Responses::new();
+    let mut digests = Vec::new();
     for response in input.split(|byte| *byte == generator::SEPARATOR).rev() {
         let response = generator::with_digests(response, &digests);
         let body = body_offset(&response).unwrap_or(response.len());
@@ -90,6 +92,7 @@ async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result
             return Ok(());
         }
     }
+
     // Layers are requested concurrently, in any order.
     let request = String::from_utf8_lossy(&request);
     let index = responses.iter().position(|(digest, _)| request.contains(digest.as_str()));

@@ -11,15 +11,15 @@ use swarm_spec::filter::FilterSet;
 
 /// Checks one input, and panics on a violation.
 pub fn check(body: &[u8]) {
-    let parse_body = || Fields::parse(body);
-    if let Ok(parsed) = parse_body().and_then(Fields::convert::<ServiceSpec>) {
+    if let Ok(parsed) = Fields::parse(body).and_then(Fields::convert::<ServiceSpec>) {
         // Clients send inspected specs back in updates, so specs must round-trip.
         let json = json!(ServiceSpec::from_api(&parsed)).to_string();
         let reparsed = Fields::parse(json.as_bytes()).and_then(Fields::convert::<ServiceSpec>);
         let reparsed = reparsed.expect("serialized spec should parse");
         assert_eq!(json!(ServiceSpec::from_api(&reparsed)).to_string(), json);
     }
-    let _ = parse_body().and_then(|body| parse_container("name", body));
+
+    let _ = Fields::parse(body).and_then(|body| parse_container("name", body));
     let text = std::str::from_utf8(body).unwrap_or_default();
     if let Ok(filters) = FilterSet::from_json(text, &["id", "label", "label!", "name", "until"]) {
         let _ = (
@@ -29,6 +29,7 @@ pub fn check(body: &[u8]) {
         );
         let _ = filters.match_prune_labels(None);
     }
+
     if let Ok(header) = HeaderValue::from_str(&URL_SAFE.encode(body)) {
         let mut headers = HeaderMap::new();
         headers.insert("x-registry-auth", header.clone());

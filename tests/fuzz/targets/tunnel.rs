@@ -26,16 +26,20 @@ static NETWORK: LazyLock<Network> = LazyLock::new(|| {
         mac: [2, 0, 0, 0, 0, n],
         addresses: vec![[10, 0, 0, n].into(), [0xfd00, 0, 0, 0, 0, 0, 0, n.into()].into()],
     };
-    let (gateways, members) = (vec![[10, 0, 0, 254].into()], vec![member(1), member(2)]);
+    let gateways = vec![[10, 0, 0, 254].into()];
+    let members = vec![member(1), member(2)];
     Network::new(protocol::Network { vni: VNI, gateways, transit: false, members })
 });
 
 static MESH: LazyLock<Mesh> = LazyLock::new(|| {
-    let [local, peer] = [2, 1].map(|n| PrivateKey::new([n; 32]));
-    let (local_public, peer) = (local.public(), peer.public());
+    let local = PrivateKey::new([2; 32]);
+    let local_public = local.public();
+    let peer = PrivateKey::new([1; 32]).public();
     let shared_key = SharedKey::derive(&[7; 32], &local_public, &peer);
     let key_pairs = vec![KeyPair { local: local_public, peer, shared_key }];
-    let (address, port) = (ENDPOINTS.source, 51820);
+
+    let address = ENDPOINTS.source;
+    let port = 51820;
     let config = protocol::Mesh {
         port,
         address: ENDPOINTS.destination,
@@ -52,8 +56,16 @@ pub fn check(input: &[u8]) {
     let packets = packets(rest);
     match sender % 3 {
         0 => from_node(&packets),
-        1 => packets.iter().for_each(|packet| from_container(packet)),
-        _ => packets.iter().for_each(|packet| from_unknown_host(packet)),
+        1 => {
+            for packet in packets {
+                from_container(packet);
+            }
+        }
+        _ => {
+            for packet in packets {
+                from_unknown_host(packet);
+            }
+        }
     }
 }
 
@@ -70,7 +82,11 @@ fn packets(mut bytes: &[u8]) -> Vec<&[u8]> {
 
 /// Processes decrypted packets from a peer node.
 fn from_node(packets: &[&[u8]]) {
-    let (mut filter, mut accepted, mut written) = (NETWORK.source_filter("node1"), 0, 0);
+    let mut filter = NETWORK.source_filter("node1");
+    let mut accepted = 0;
+    let mut written = 0;
+
+    // A coalesced frame counts as the frames into which it can be split again.
     let mut write = |header: &Header, parts: &[&[u8]]| {
         let mut frame = parts.concat();
         match header.gso {
@@ -83,6 +99,7 @@ fn from_node(packets: &[&[u8]]) {
             }
         }
     };
+
     let mut coalescer = Coalescer::default();
     for inner in packets.iter().filter_map(|packet| vxlan::decapsulate(&ENDPOINTS, packet)) {
         if filter.allows(inner.frame) {
@@ -102,7 +119,10 @@ fn from_container(packet: &[u8]) {
     let Some(header) = Header::parse(header) else { return };
     let mut bytes = [&[0; vxlan::HEADER_LEN], frame].concat();
     let Some(mut segments) = Segmenter::new(header, &mut bytes, vxlan::HEADER_LEN) else { return };
-    let (max_len, partial_checksum) = (segments.max_len(), segments.partial_checksum());
+
+    let max_len = segments.max_len();
+    let partial_checksum = segments.partial_checksum();
+
     let encapsulation =
         Encapsulation { endpoints: ENDPOINTS, vni: VNI, flow_hash: 1, partial_checksum };
     while let Some(segment) = segments.next_segment() {

@@ -33,12 +33,14 @@ impl ReferenceEngine {
         let sbin = dockerd.parent().expect("binary path should have a parent").display();
         let path = std::env::var("PATH").unwrap_or_default();
         let dir = TempDir::new().expect("failed to create a temporary directory");
+
         let mut command = Command::new("unshare");
         command.args(["--net", "--mount", "--pid", "--kill-child", "--mount-proc"]);
         command.args(["sh", "-c", START_SCRIPT, "sh"]).arg(dir.path());
         command.env("PATH", format!("{sbin}:{sbin}/../bin:{path}"));
         // This variable stops dockerd from loading its AppArmor profile into the host's kernel.
         command.env("container", "test");
+
         let engine = Self { _process: BackgroundProcess::start(&mut command), dir };
         eventually("dockerd serves requests", || {
             let log = std::fs::read_to_string(engine.dir.path().join("log")).unwrap_or_default();

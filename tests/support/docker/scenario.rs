@@ -27,9 +27,11 @@ struct Placeholders(BTreeMap<String, String>);
 
 impl Placeholders {
     fn expand(&self, text: &str) -> String {
-        let substitute =
-            |text: String, (name, id): (&String, &String)| text.replace(&format!("{{{name}}}"), id);
-        self.0.iter().fold(text.to_owned(), substitute)
+        let mut text = text.to_owned();
+        for (name, id) in &self.0 {
+            text = text.replace(&format!("{{{name}}}"), id);
+        }
+        text
     }
 
     fn expand_json(&self, body: &Value) -> Value {
@@ -40,17 +42,21 @@ impl Placeholders {
 
 /// Runs all steps and returns the path and response of each GET request.
 pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
-    let (mut placeholders, mut responses) = (Placeholders::default(), Vec::new());
+    let mut placeholders = Placeholders::default();
+    let mut responses = Vec::new();
+
     for line in steps.lines() {
         match serde_json::from_str(line).expect("invalid scenario step") {
             Step::Post { id, post, body } => {
                 let response =
                     docker.post(&post, &placeholders.expand_json(&body)).expect("request failed");
                 assert_eq!(response.status, 201, "{post}: {}", response.body);
-                let keys = ["ID", "Id", "Name"].into_iter();
-                let object_id = keys
-                    .filter_map(|key| response.body[key].as_str())
-                    .next()
+
+                // Docker returns `ID` for swarm objects, `Id` for networks and containers, and only
+                // a name for volumes.
+                let object_id = ["ID", "Id", "Name"]
+                    .into_iter()
+                    .find_map(|key| response.body[key].as_str())
                     .expect("response should contain an ID");
                 placeholders.0.insert(id, object_id.to_owned());
             }
@@ -58,6 +64,7 @@ pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
                 self::update(docker, &update, &placeholders.expand_json(&body))
             }
             Step::Get { get } => {
+                // The swarm must have converged before the first query.
                 if responses.is_empty() {
                     wait_and_record_ids(docker, &mut placeholders);
                 }
@@ -70,9 +77,11 @@ pub fn run(docker: &Docker, steps: &str) -> Vec<(String, ApiResponse)> {
 }
 
 fn update(docker: &Docker, service: &str, body: &Value) {
+    // Docker rejects an update that does not name the current version of the service.
     let version = docker.get(service).expect("request failed").body["Version"]["Index"].clone();
     let response = docker.post(&format!("{service}/update?version={version}"), body);
     assert_eq!(response.expect("request failed").status, 200, "{service}");
+
     eventually("service update completes", || {
         let body = docker.get(service)?.body;
         match body["UpdateStatus"]["State"].as_str() {
@@ -88,9 +97,7 @@ fn wait_and_record_ids(docker: &Docker, placeholders: &mut Placeholders) {
     let plain = wait_for_tasks(docker, "plain", "running", 1);
     wait_for_tasks(docker, "agent", "running", 1);
     wait_for_tasks(docker, "job", "complete", 1);
-    let string_at = |task: &Value, path: &str| {
-        task.pointer(path).and_then(Value::as_str).unwrap_or_default().to_owned()
-    };
+
     let container_id_path = "/Status/ContainerStatus/ContainerID";
     for (name, task, path) in [
         ("task", &web, "/ID"),
@@ -98,7 +105,8 @@ fn wait_and_record_ids(docker: &Docker, placeholders: &mut Placeholders) {
         ("container", &web, container_id_path),
         ("plain_container", &plain, container_id_path),
     ] {
-        placeholders.0.insert(name.to_owned(), string_at(task, path));
+        let id = task.pointer(path).and_then(Value::as_str).unwrap_or_default();
+        placeholders.0.insert(name.to_owned(), id.to_owned());
     }
 }
 

@@ -17,8 +17,8 @@ pub fn shape(value: &Value) -> Value {
             Value::Array(merged.into_iter().collect())
         }
         Value::Object(fields) => {
-            let field = |(key, value): (&String, &Value)| (normalize_key(key), shape(value));
-            fields.iter().map(field).collect::<Map<_, _>>().into()
+            let fields = fields.iter().map(|(key, value)| (normalize_key(key), shape(value)));
+            Value::Object(fields.collect::<Map<_, _>>())
         }
     }
 }
@@ -39,6 +39,7 @@ fn string_format(text: &str) -> &'static str {
     let subnet = text
         .split_once('/')
         .and_then(|(ip, length)| Some((ip.parse::<IpAddr>().ok()?, length.parse::<u8>().ok()?)));
+
     match text {
         "" => "empty",
         _ if text.starts_with("0001-01-01T") => "zero time",
@@ -58,12 +59,11 @@ fn merge(a: Value, b: Value) -> Value {
         (a, b) if a == b => a,
         (Value::Object(mut a), Value::Object(b)) => {
             for (key, value) in b {
-                let existing = a.remove(&key);
-                a.insert(
-                    key,
-                    existing
-                        .map_or_else(|| value.clone(), |existing| merge(existing, value.clone())),
-                );
+                let merged = match a.remove(&key) {
+                    Some(existing) => merge(existing, value),
+                    None => value,
+                };
+                a.insert(key, merged);
             }
             a.into()
         }
