@@ -2,10 +2,15 @@
 //!
 //! The caller supplies the random number generator, so seeded runs produce the same IDs.
 
+mod references;
+mod typed;
+
 use std::hash::Hasher;
 
 use fnv::FnvHasher;
 use rand::Rng;
+
+pub use typed::{Id, IdBuf};
 
 /// Length of an ID, in characters.
 pub const ID_LEN: usize = 25;

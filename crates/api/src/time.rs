@@ -1,8 +1,12 @@
 //! Conversions between protobuf and standard library time types. This module never reads the clock.
 
+mod unix_time;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost_types::Timestamp;
+
+pub use unix_time::UnixTime;
 
 /// Converts nanoseconds since the Unix epoch to a timestamp.
 pub fn from_nanos(nanos: i64) -> Timestamp {
