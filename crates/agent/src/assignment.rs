@@ -114,7 +114,7 @@ impl Assignments {
                 self.registry_auths.insert(entry.service_id, auth.into());
             }
             Item::Volume(volume) => {
-                self.volumes.insert(volume.volume_id().to_owned(), volume.into());
+                self.volumes.insert(volume.volume_id().to_string(), volume.into());
             }
             Item::HttpSettings(settings) => self.http.settings = Some(settings.into()),
             Item::HttpService(service) => {
@@ -159,7 +159,7 @@ impl Assignments {
             Item::Endpoint(endpoint) => drop(self.endpoints.remove(&endpoint.id)),
             Item::Peer(peer) => drop(self.peers.remove(&peer.id)),
             Item::RegistryAuth(entry) => drop(self.registry_auths.remove(&entry.service_id)),
-            Item::Volume(volume) => drop(self.volumes.remove(volume.volume_id())),
+            Item::Volume(volume) => drop(self.volumes.remove(volume.volume_id().as_str())),
             Item::HttpSettings(_) => self.http.settings = None,
             Item::HttpService(service) => drop(self.http.services.remove(&service.service_id)),
             Item::Certificate(certificate) => drop(self.http.certificates.remove(&certificate.id)),

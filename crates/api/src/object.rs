@@ -13,6 +13,7 @@ use crate::generated::{
     Annotations, AuditBatch, Certificate, Cluster, Config, Kind, Meta, Network, Node,
     NotificationTarget, Object, Secret, Service, Stack, StackManifest, Task, Volume, object,
 };
+use crate::id::Id;
 
 /// Container label that holds the task ID. Matches Docker.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
@@ -25,7 +26,7 @@ pub trait Stored: Clone + PartialEq + Send + Sync + 'static {
     const NOUN: &'static str;
 
     /// Returns the ID, which is unique within the kind.
-    fn id(&self) -> &str;
+    fn id(&self) -> &Id<Self>;
     /// Returns the version and timestamps, or `None` before the first write.
     fn meta(&self) -> Option<&Meta>;
     /// Returns the metadata for the store to update.
@@ -64,12 +65,19 @@ macro_rules! impl_stored {
         impl_stored!($type, $kind, $noun, $variant, $annotations, |_| false);
     };
     ($type:ident, $kind:ident, $noun:literal, $variant:ident, $annotations:expr, $pending:expr) => {
+        impl $type {
+            /// Returns the ID. This is [`Stored::id`] for callers that do not import the trait.
+            pub fn id(&self) -> &Id<Self> {
+                Stored::id(self)
+            }
+        }
+
         impl Stored for $type {
             const KIND: Kind = Kind::$kind;
             const NOUN: &'static str = $noun;
 
-            fn id(&self) -> &str {
-                &self.id
+            fn id(&self) -> &Id<Self> {
+                Id::new(&self.id)
             }
 
             fn meta(&self) -> Option<&Meta> {

@@ -6,6 +6,7 @@ use crate::generated::{
     BackupConsistency, RetainedCopy, Volume, VolumeAssignment, VolumeBinding, VolumeOperation,
     VolumeOperationKind, VolumePhase, VolumeStage,
 };
+use crate::id::Id;
 use crate::object::Stored;
 use crate::time::{from_nanos, nanos};
 
@@ -111,8 +112,8 @@ impl BackupConsistency {
 
 impl VolumeAssignment {
     /// Returns the ID of the assigned volume.
-    pub fn volume_id(&self) -> &str {
-        self.volume.as_ref().map_or("", |volume| &volume.id)
+    pub fn volume_id(&self) -> &Id<Volume> {
+        self.volume.as_ref().map_or(Id::new(""), Volume::id)
     }
 }
 

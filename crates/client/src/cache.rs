@@ -184,7 +184,7 @@ impl Cache {
 
 fn has_newer<T: Stored>(objects: &BTreeMap<String, T>, object: &Object) -> bool {
     let Some(object) = T::from_object(object) else { return false };
-    objects.get(object.id()).is_some_and(|cached| cached.version() > object.version())
+    objects.get(object.id().as_str()).is_some_and(|cached| cached.version() > object.version())
 }
 
 /// Inserts or removes `object` if it has type `T`, and returns the previous value.
@@ -195,13 +195,13 @@ fn store<T: Stored>(
 ) -> Option<T> {
     let object = T::from_object(object)?;
     if is_removed {
-        objects.remove(object.id())
+        objects.remove(object.id().as_str())
     } else {
-        objects.insert(object.id().to_owned(), object.clone())
+        objects.insert(object.id().into(), object.clone())
     }
 }
 
 /// Indexes objects by ID.
 pub fn index_by_id<T: Stored>(objects: impl IntoIterator<Item = T>) -> BTreeMap<String, T> {
-    objects.into_iter().map(|object| (object.id().to_owned(), object)).collect()
+    objects.into_iter().map(|object| (object.id().into(), object)).collect()
 }

@@ -190,7 +190,7 @@ impl Agent {
             let Some(Item::Volume(assignment)) = item else { continue };
             match assignment.volume.as_ref().filter(|_| change.action() != Action::Remove) {
                 Some(volume) => disks.assign(&self.node_id, volume),
-                None => disks.unassign(&self.node_id, |id| id == assignment.volume_id()),
+                None => disks.unassign(&self.node_id, |id| id == assignment.volume_id().as_str()),
             }
         }
     }

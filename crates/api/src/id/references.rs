@@ -3,11 +3,12 @@
 
 use super::Id;
 use crate::{
-    Backend, Config, ConfigReference, ContainerAttachment, EndpointAssignment, HttpBackend,
-    HttpServiceAssignment, HttpTraffic, LocalVolume, Network, NetworkAttachment, Node,
-    NodeAttachment, PeerPath, RaftMember, RegistryAuthAssignment, RejectedStatus, RemovedNode,
-    RetainedCopy, Secret, SecretReference, Service, StackManifest, StackRevision, Task,
-    TaskStatusUpdate, VirtualIp, Volume, VolumeBinding, VolumeOperation,
+    Backend, Certificate, CertificateAssignment, Config, ConfigAssignment, ConfigReference,
+    ContainerAttachment, EndpointAssignment, HttpBackend, HttpServiceAssignment, HttpTraffic,
+    LocalVolume, Network, NetworkAssignment, NetworkAttachment, Node, NodeAttachment,
+    PeerAssignment, PeerPath, RaftMember, RegistryAuthAssignment, RejectedStatus, RemovedNode,
+    RetainedCopy, Secret, SecretAssignment, SecretReference, Service, StackManifest, StackRevision,
+    Task, TaskStatusUpdate, VirtualIp, Volume, VolumeBinding, VolumeOperation,
 };
 
 /// Defines the accessors of references that are always set.
@@ -25,6 +26,8 @@ macro_rules! references {
 references! {
     Backend.node_id -> Node,
     Backend.task_id -> Task,
+    CertificateAssignment.id -> Certificate,
+    ConfigAssignment.id -> Config,
     ConfigReference.config_id -> Config,
     ContainerAttachment.network_id -> Network,
     EndpointAssignment.network_id -> Network,
@@ -32,14 +35,17 @@ references! {
     HttpBackend.task_id -> Task,
     HttpServiceAssignment.service_id -> Service,
     HttpTraffic.service_id -> Service,
+    NetworkAssignment.id -> Network,
     NetworkAttachment.network_id -> Network,
     NodeAttachment.network_id -> Network,
+    PeerAssignment.id -> Node,
     PeerPath.node_id -> Node,
     RaftMember.node_id -> Node,
     RegistryAuthAssignment.service_id -> Service,
     RejectedStatus.task_id -> Task,
     RemovedNode.node_id -> Node,
     RetainedCopy.node_id -> Node,
+    SecretAssignment.id -> Secret,
     SecretReference.secret_id -> Secret,
     StackRevision.manifest_id -> StackManifest,
     Task.service_id -> Service,

@@ -106,7 +106,7 @@ pub fn rows<T: Stored>(
     let mut rows = Vec::new();
     for object in &objects {
         let meta = object.meta().copied().unwrap_or_default();
-        let row = extend(Record::new().set("ID", object.id()).set("Name", object.name()))
+        let row = extend(Record::new().set("ID", object.id().as_str()).set("Name", object.name()))
             .set("CreatedAt", format_ago(meta.created_at.as_ref(), now))
             .set("UpdatedAt", format_ago(meta.updated_at.as_ref(), now))
             .set("Labels", labels::join(object.labels()))

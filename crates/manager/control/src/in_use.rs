@@ -29,7 +29,7 @@ pub fn service_names<'a>(
 /// Returns the IDs of the secrets that `routes` refer to.
 pub fn route_secrets<'a>(view: &'a View, routes: &'a [HttpRoute]) -> impl Iterator<Item = &'a str> {
     let names = routes.iter().flat_map(HttpRoute::secret_names);
-    names.filter_map(|name| view.by_name::<Secret>(name)).map(Secret::id)
+    names.filter_map(|name| view.by_name::<Secret>(name)).map(|object| object.id().as_str())
 }
 
 /// Returns the name of each secret that a followed stack uses for its repository or webhook, with the name of the stack.

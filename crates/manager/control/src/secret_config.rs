@@ -175,7 +175,7 @@ pub async fn update<T: SecretOrConfig>(
                 .map_err(|_| ApiError::Invalid("only updates to Labels are allowed".to_owned()))?;
 
             context.set_expected_version(tx.view(), &mut new, version);
-            let id = new.id().to_owned();
+            let id = new.id().as_str().to_owned();
             tx.update(new)?;
             Ok(id)
         })
@@ -200,7 +200,7 @@ pub fn remove_one<T: SecretOrConfig>(
     reference: &str,
 ) -> Result<(), ApiError> {
     let stored = tx.view().resolve::<T>(reference)?;
-    let id = stored.id().to_owned();
+    let id = stored.id().as_str().to_owned();
     let name = stored.name().to_owned();
 
     let service_names = T::services_using(tx.view(), &id);

@@ -79,7 +79,7 @@ fn resolve_ids<T: Stored>(
     let mut ids = BTreeSet::new();
     for reference in references {
         let id = match view.resolve::<T>(reference) {
-            Ok(object) => object.id().to_owned(),
+            Ok(object) => object.id().as_str().to_owned(),
             Err(_) if reference.len() == id::ID_LEN => reference.clone(),
             Err(error) => return Err(error.into()),
         };

@@ -189,7 +189,7 @@ impl ModelTransaction<'_> {
 
 fn execute(tx: &mut Transaction, before: &View, step: &Step) -> Result<(), StoreError> {
     fn put<T: Stored>(tx: &mut Transaction, mut object: T) -> Result<(), StoreError> {
-        match tx.view().get::<T>(object.id()).map(|existing| existing.meta().copied()) {
+        match tx.view().get::<T>(object.id().as_str()).map(|existing| existing.meta().copied()) {
             Some(meta) => {
                 *object.meta_mut() = meta;
                 tx.update(object)
@@ -227,7 +227,7 @@ fn stored_objects<T: Stored>(view: &View) -> Vec<(T, u64)> {
 }
 
 fn ids<'a, T: Stored>(objects: impl Iterator<Item = &'a T>) -> Vec<String> {
-    objects.map(|object| object.id().to_owned()).collect()
+    objects.map(|object| object.id().as_str().to_owned()).collect()
 }
 
 impl Model {

@@ -32,7 +32,7 @@ pub(crate) fn kind(object: &Object) -> Kind {
 
 /// Returns the object's ID, or an empty string for an empty object.
 pub(crate) fn id(object: &Object) -> &str {
-    dispatch!(object, "", x => x.id())
+    dispatch!(object, "", x => x.id().as_str())
 }
 
 /// Returns the object's name, or an empty string if it has none.

@@ -58,9 +58,9 @@ impl Transaction {
     /// Creates an object. The caller must set its ID. Returns [`StoreError::AlreadyExists`] if the ID or name is in use,
     /// and [`StoreError::Invalid`] if the ID is empty or too long.
     pub fn create<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        id::validate(T::NOUN, object.id())?;
-        if self.working.get_including_deleted::<T>(object.id()).is_some() {
-            return Err(already_exists::<T>(object.id()));
+        id::validate(T::NOUN, object.id().as_str())?;
+        if self.working.get_including_deleted::<T>(object.id().as_str()).is_some() {
+            return Err(already_exists::<T>(object.id().as_str()));
         }
         if !object.name().is_empty() && self.working.by_name::<T>(object.name()).is_some() {
             return Err(already_exists::<T>(object.name()));
@@ -74,19 +74,23 @@ impl Transaction {
     /// Updates an object. Returns [`StoreError::OutOfSequence`] if it was modified since `object` was read, except by
     /// this transaction.
     pub fn update<T: Stored>(&mut self, object: T) -> Result<(), StoreError> {
-        let old = Arc::clone(self.require_existing::<T>(object.id())?);
+        let old = Arc::clone(self.require_existing::<T>(object.id().as_str())?);
 
         // A caller may update an object twice from the same copy, whose version is then outdated.
         let expected = object.version();
         let actual = object::version(&old);
-        if expected != actual && self.base_version(T::KIND, object.id()) != Some(expected) {
-            let id = object.id().to_owned();
+        if expected != actual && self.base_version(T::KIND, object.id().as_str()) != Some(expected)
+        {
+            let id = object.id().as_str().to_owned();
             return Err(StoreError::OutOfSequence { kind: T::NOUN, id, expected, actual });
         }
 
         let name = object.name();
         if !name.is_empty()
-            && self.working.by_name::<T>(name).is_some_and(|owner| owner.id() != object.id())
+            && self
+                .working
+                .by_name::<T>(name)
+                .is_some_and(|owner| owner.id().as_str() != object.id().as_str())
         {
             return Err(already_exists::<T>(name));
         }
@@ -142,7 +146,7 @@ impl Transaction {
 
     /// Replaces `old` with `object` and returns the position of its undo record.
     fn put<T: Stored>(&mut self, mut object: T, old: Option<&Object>) -> usize {
-        let id = Id::from(object.id());
+        let id = Id::from(object.id().as_str());
         let mut meta = self.meta;
 
         // An object that the batch has removed and created again is replicated as an update.

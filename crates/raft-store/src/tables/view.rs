@@ -48,7 +48,11 @@ fn describe_match<T: Stored>(object: &T) -> String {
         None => object.name().to_owned(),
     };
 
-    if name.is_empty() { object.id().to_owned() } else { format!("{} ({name})", object.id()) }
+    if name.is_empty() {
+        object.id().as_str().to_owned()
+    } else {
+        format!("{} ({name})", object.id().as_str())
+    }
 }
 
 fn not_found<T: Stored>(reference: &str) -> ResolveError {
@@ -273,7 +277,8 @@ mod tests {
         }
         let view = View(state.into());
         let service = Service { id: "b".into(), spec_version: 5, ..Service::default() };
-        let ids: Vec<&str> = view.outdated_tasks(&service).map(Stored::id).collect();
+        let ids: Vec<&str> =
+            view.outdated_tasks(&service).map(|object| object.id().as_str()).collect();
         assert_eq!(ids, ["b0", "b6"]);
     }
 }

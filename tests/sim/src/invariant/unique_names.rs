@@ -27,14 +27,14 @@ impl Invariant for UniqueNames {
 fn check<T: Stored>(view: &View) -> Result<(), String> {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for object in view.all::<T>() {
-        let (name, id) = (object.name(), object.id());
+        let (name, id) = (object.name(), object.id().as_str());
         if let Some(other) = owners.insert(name, id) {
             return Err(format!("{other} and {id} are both named {name}"));
         }
         match view.by_name::<T>(name) {
-            Some(resolved) if resolved.id() == id => {}
+            Some(resolved) if resolved.id().as_str() == id => {}
             resolved => {
-                let resolved = resolved.map(|f| f.id().to_owned());
+                let resolved = resolved.map(|f| f.id().as_str().to_owned());
                 return Err(format!("name {name} of {id} resolves to {resolved:?}"));
             }
         }

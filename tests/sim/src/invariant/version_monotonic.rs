@@ -34,7 +34,7 @@ fn check<T: Stored>(
     versions: &mut BTreeMap<String, u64>,
 ) -> Result<(), String> {
     for object in obs.view.all::<T>() {
-        let (id, version) = (object.id(), object.version());
+        let (id, version) = (object.id().as_str(), object.version());
         let before = versions.insert(id.to_owned(), version).unwrap_or(0);
         let host_number = obs.host + 1;
         if version < before {

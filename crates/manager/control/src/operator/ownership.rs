@@ -59,7 +59,12 @@ struct StackMember<'a> {
 
 impl<'a> StackMember<'a> {
     fn from_object<T: Stored>(object: &'a T) -> Self {
-        Self { id: object.id(), stack: stack_name(object), noun: T::NOUN, name: object.name() }
+        Self {
+            id: object.id().as_str(),
+            stack: stack_name(object),
+            noun: T::NOUN,
+            name: object.name(),
+        }
     }
 
     /// Returns all services, networks, secrets, configs and mounted volumes.
@@ -242,7 +247,7 @@ fn operated_stacks_before(tx: &Transaction) -> BTreeSet<&str> {
 fn added_to_stack<T: Stored>(tx: &Transaction) -> impl Iterator<Item = (&str, &str)> {
     tx.changes::<T>().filter_map(|(before, after)| {
         let after = after?;
-        enters_stack(before, after).then(|| (after.id(), stack_name(after)))
+        enters_stack(before, after).then(|| (after.id().as_str(), stack_name(after)))
     })
 }
 

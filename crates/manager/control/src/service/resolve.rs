@@ -77,7 +77,7 @@ fn set_reference<T: Stored>(stored: &T, id: &mut String, name: &mut String) {
     if id.is_empty() || name.is_empty() {
         stored.name().clone_into(name);
     }
-    stored.id().clone_into(id);
+    stored.id().as_str().clone_into(id);
 }
 
 /// Restores volume and log credentials that were redacted when the caller read the spec. The stored service is looked up by

@@ -44,8 +44,8 @@ fn remove_all<T: Stored>(
 ) -> Result<(), ApiError> {
     for file in ids.iter().filter_map(|id| view.get::<T>(id)) {
         if check_readable(writer.context.client.as_ref(), file).is_ok() {
-            writer.tx.remove::<T>(file.id())?;
-            writer.managed_files.remove(file.id());
+            writer.tx.remove::<T>(file.id().as_str())?;
+            writer.managed_files.remove(file.id().as_str());
         }
     }
     Ok(())
@@ -72,7 +72,7 @@ pub fn references<'a>(view: &'a View, stack: Option<&'a str>) -> impl Iterator<I
         .flat_map(ContainerSpec::file_ids);
     let credentials = in_use::follow_secrets(view)
         .filter_map(|(name, _)| view.by_name::<Secret>(name))
-        .map(Secret::id);
+        .map(|object| object.id().as_str());
 
     declared.chain(in_services).chain(in_tasks).chain(credentials)
 }

@@ -54,7 +54,7 @@ pub fn apply<T: StackFile>(
         let first = view.by_name::<T>(base);
         if *external {
             if let Some(stored) = first {
-                writer.managed_files.remove(stored.id());
+                writer.managed_files.remove(stored.id().as_str());
             }
             continue;
         }
@@ -64,7 +64,7 @@ pub fn apply<T: StackFile>(
             .copied()
             .filter(|file| declared.is_version(base, file.name()))
             .collect();
-        writer.managed_files.extend(versions.iter().map(|file| file.id().to_owned()));
+        writer.managed_files.extend(versions.iter().map(|file| file.id().as_str().to_owned()));
 
         // As in Docker, an existing object with the declared name joins the stack.
         let mut candidates = versions;
@@ -82,7 +82,7 @@ pub fn apply<T: StackFile>(
             Some(_) if phase == Phase::Upload => continue,
             Some(stored) => {
                 set_labels(writer, stored, object)?;
-                (stored.id().to_owned(), stored.name().to_owned())
+                (stored.id().as_str().to_owned(), stored.name().to_owned())
             }
             None if *is_kept => return Err(no_current_version::<T>(base).at(location)),
             None if *is_digest && phase == Phase::Deploy => {
@@ -125,7 +125,7 @@ fn create_version<T: StackFile>(
 
 /// Returns whether the stack uses `stored`, and containers would receive it as `declared` specifies.
 fn is_current<T: StackFile>(current: Option<&StackManifest>, stored: &T, declared: &T) -> bool {
-    current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id()))
+    current.is_some_and(|manifest| manifest.file_ids().any(|id| id == stored.id().as_str()))
         && stored.template_driver() == declared.template_driver()
 }
 
@@ -141,9 +141,9 @@ fn no_current_version<T: Stored>(name: &str) -> ApiError {
 pub fn restore<T: StackFile>(writer: &mut StackWriter<'_>, files: &[T]) -> Result<(), ApiError> {
     let view = writer.tx.view().clone();
     for file in files {
-        let stored = require::<T>(&view, file.id(), file.name())?;
+        let stored = require::<T>(&view, file.id().as_str(), file.name())?;
         set_labels(writer, stored, file)?;
-        writer.declared_files.insert(file.id().to_owned());
+        writer.declared_files.insert(file.id().as_str().to_owned());
     }
     Ok(())
 }
@@ -177,6 +177,6 @@ fn set_labels<T: StackFile>(
     if stored.labels() == desired.labels() {
         return Ok(());
     }
-    let desired = desired.without_data().with_identity(stored.id(), stored.name());
+    let desired = desired.without_data().with_identity(stored.id().as_str(), stored.name());
     Ok(writer.tx.update(secret_config::relabel(stored, &desired)?)?)
 }

@@ -82,9 +82,9 @@ pub fn remove_file<T: StackFile>(tx: &mut Transaction, reference: &str) -> Resul
     let Some(removed) = view.by_name::<T>(reference) else { return Ok(()) };
     let managed = view.by_name::<Stack>(stack_name(removed)).map(|stack| &stack.managed_files);
     for file in members::<T>(&view, stack_name(removed)).filter(|f| f.version_of() == reference) {
-        let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id()));
-        if !is_managed && T::services_using(&view, file.id()).is_empty() {
-            tx.remove::<T>(file.id())?;
+        let is_managed = managed.is_some_and(|ids| ids.iter().any(|id| id == file.id().as_str()));
+        if !is_managed && T::services_using(&view, file.id().as_str()).is_empty() {
+            tx.remove::<T>(file.id().as_str())?;
         }
     }
     Ok(())
@@ -122,7 +122,7 @@ fn replace<T: StackFile>(
 
     let (same, stale): (Vec<&T>, Vec<&T>) =
         versions.iter().copied().partition(|file| file.has_same_content(&new, false));
-    let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id()).collect();
+    let stale: BTreeSet<&str> = stale.into_iter().map(|file| file.id().as_str()).collect();
     let users = users(before, &stale);
 
     // A version with the same data is reused if it has the name. So is one that a deployment has
@@ -130,7 +130,7 @@ fn replace<T: StackFile>(
     let existing = same
         .into_iter()
         .find(|file| file.name() == name || (users.is_empty() && is_deployed(before, *file)));
-    let id = existing.map_or(new.id(), |file| file.id()).to_owned();
+    let id = existing.map_or(new.id().as_str(), |file| file.id().as_str()).to_owned();
     let created = existing.is_none();
     if created {
         take_name(tx, new, &versions)?;
@@ -155,8 +155,8 @@ fn replace<T: StackFile>(
 /// Returns whether `file` is a version that a deployment has selected and that services use.
 fn is_deployed<T: StackFile>(view: &View, file: &T) -> bool {
     let stack = view.by_name::<Stack>(stack_name(file));
-    stack.is_some_and(|stack| stack.managed_files.iter().any(|id| id == file.id()))
-        && !T::services_using(view, file.id()).is_empty()
+    stack.is_some_and(|stack| stack.managed_files.iter().any(|id| id == file.id().as_str()))
+        && !T::services_using(view, file.id().as_str()).is_empty()
 }
 
 /// Returns the services whose spec references one of `ids`, sorted by name.
@@ -205,7 +205,7 @@ fn retarget<T: StackFile>(
 
     let routes = spec.iter_mut().flat_map(|spec| &mut spec.routes);
     for secret in routes.flat_map(HttpRoute::secret_names_mut) {
-        if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id())) {
+        if before.by_name::<Secret>(secret).is_some_and(|old| stale.contains(old.id().as_str())) {
             name.clone_into(secret);
         }
     }
@@ -260,7 +260,7 @@ fn remove_unused<T: StackFile>(
 ) -> Result<(), ApiError> {
     let view = tx.view().clone();
     let used: BTreeSet<&str> = gc::references(&view, None).chain([current]).collect();
-    let ids = versions.iter().map(|file| file.id());
+    let ids = versions.iter().map(|file| file.id().as_str());
     for id in ids.filter(|id| !used.contains(id) && view.get::<T>(id).is_some()) {
         tx.remove::<T>(id)?;
     }
@@ -279,7 +279,7 @@ fn earlier_response<T: StackFile>(
         None => current_version::<T>(view, reference)?,
     };
 
-    let services = users(view, &[file.id()].into())
+    let services = users(view, &[file.id().as_str()].into())
         .into_iter()
         .map(|service| AppliedService {
             id: service.id.clone(),
@@ -288,7 +288,7 @@ fn earlier_response<T: StackFile>(
         })
         .collect();
     Ok(UpdateDataResponse {
-        id: file.id().to_owned(),
+        id: file.id().as_str().to_owned(),
         name: base_name(file).to_owned(),
         created: created.is_some(),
         services,

@@ -28,7 +28,7 @@ fn assignment_key(assignment: &Assignment) -> AssignmentKey {
         Item::Network(n) => AssignmentKey::Network(n.id.clone()),
         Item::Peer(p) => panic!("{} has no key", p.id),
         Item::Endpoint(e) => AssignmentKey::Endpoint(e.service_id.clone(), e.network_id.clone()),
-        Item::Volume(v) => AssignmentKey::Volume(v.volume_id().to_owned()),
+        Item::Volume(v) => AssignmentKey::Volume(v.volume_id().as_str().to_owned()),
         Item::Task(t) => AssignmentKey::Task(t.id.clone()),
         Item::HttpSettings(_) => AssignmentKey::HttpSettings,
         Item::HttpService(s) => AssignmentKey::HttpService(s.service_id.clone()),

@@ -69,7 +69,7 @@ fn unmet_reason(pass: &Pass<'_>, dependency: &Dependency) -> Option<String> {
     let Some(stored) = pass.view.by_name::<Service>(name) else {
         return Some(format!("waiting for service {name} to be created"));
     };
-    let service = pass.service(stored.id()).unwrap_or(stored);
+    let service = pass.service(stored.id().as_str()).unwrap_or(stored);
 
     if dependency.ordering_only && !is_expected_to_start(service) {
         return None;

@@ -2,7 +2,6 @@
 
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
-use swarm_api::object::Stored;
 use swarm_api::{Volume, VolumePhase};
 use swarm_client::call;
 use swarm_client::engine::Engine;
@@ -143,7 +142,7 @@ fn remove_button(summary: &VolumeSummary) -> Markup {
     }
 
     let node_id = if summary.volume.is_some() { "" } else { &summary.node_id };
-    let name = summary.volume.as_ref().map_or(summary.name.as_str(), Stored::id);
+    let name = summary.volume.as_ref().map_or(&summary.name, |volume| &volume.id);
     let object = format!("volume {} on {}", summary.name, summary.hostname);
     let url = action_url(["volumes", "remove"], name, node_id);
     let consequence = "The data will be deleted permanently. Backups are retained.";

@@ -28,7 +28,7 @@ impl File {
         let name = object.name().to_owned();
         let labels = object.labels().cloned().unwrap_or_default();
         Self {
-            id: object.id().to_owned(),
+            id: object.id().into(),
             base_name: if version_of.is_empty() { name.clone() } else { version_of.to_owned() },
             annotations: Annotations { name: name.clone(), labels },
             name,
