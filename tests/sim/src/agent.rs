@@ -75,8 +75,13 @@ pub struct Agent {
 
 impl Agent {
     pub fn new(world: &Arc<World>, node_id: &str, faults: AgentFaults) -> Self {
-        let (world, node_id) = (Arc::clone(world), node_id.to_owned());
-        Self { world, node_id, faults, tasks: BTreeMap::new(), old_reports: VecDeque::new() }
+        Self {
+            world: Arc::clone(world),
+            node_id: node_id.to_owned(),
+            faults,
+            tasks: BTreeMap::new(),
+            old_reports: VecDeque::new(),
+        }
     }
 
     /// Runs until `stop` is cancelled.
@@ -85,10 +90,13 @@ impl Agent {
             if let Some(dispatcher) = self.leader_dispatcher() {
                 let result = stop.run_until_cancelled(self.run_session(&dispatcher)).await;
                 if let Some(Err(status)) = result {
-                    let (node_id, reason) = (&self.node_id, status.message());
-                    self.world.trace.record(format!("agent {node_id} lost its session: {reason}"));
+                    let reason = status.message();
+                    self.world
+                        .trace
+                        .record(format!("agent {} lost its session: {reason}", self.node_id));
                 }
             }
+
             self.write_volumes();
             let delay = self.world.random_millis(100..1500);
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
@@ -97,83 +105,95 @@ impl Agent {
 
     /// Returns the dispatcher of a random manager that considers itself leader.
     fn leader_dispatcher(&self) -> Option<Dispatcher> {
-        let instances =
-            self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
-        let dispatchers: Vec<Dispatcher> = instances
-            .filter_map(|instance| match &*instance.leader_state.borrow() {
-                LeaderState::Local { services, .. } => Some(services.dispatcher.clone()),
-                _ => None,
-            })
-            .collect();
+        let mut dispatchers = Vec::new();
+        for host in self.world.running_hosts() {
+            let Some(instance) = self.world.instance(host) else { continue };
+            if let LeaderState::Local { services, .. } = &*instance.leader_state.borrow() {
+                dispatchers.push(services.dispatcher.clone());
+            }
+        }
+
         let index = self.world.with_rng(|rng| rng.random_range(0..dispatchers.len().max(1)));
         dispatchers.into_iter().nth(index)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        let (node_id, cluster_id) = (self.node_id.clone(), CLUSTER_ID.to_owned());
-        let role = NodeRole::Worker;
-        request.extensions_mut().insert(Caller::Node { node_id, role, cluster_id });
+        request.extensions_mut().insert(Caller::Node {
+            node_id: self.node_id.clone(),
+            role: NodeRole::Worker,
+            cluster_id: CLUSTER_ID.to_owned(),
+        });
         request
     }
 
     async fn run_session(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
         let session = dispatcher.session(self.request(SessionRequest::default())).await?;
         let mut session = session.into_inner();
-        let closed = || Status::unavailable("session closed");
-        let session_id = session.next().await.ok_or_else(closed)??.session_id;
+        let session_id = session.next().await.ok_or_else(session_closed)??.session_id;
+
         let request = self.request(AssignmentsRequest { session_id: session_id.clone() });
         let mut assignments = dispatcher.assignments(request).await?.into_inner();
-        self.tasks.values_mut().for_each(|task| task.is_reported = false);
+        for task in self.tasks.values_mut() {
+            task.is_reported = false;
+        }
+
         loop {
             tokio::select! {
                 message = assignments.next() => {
-                    self.apply_assignments(message.ok_or_else(closed)??);
+                    self.apply_assignments(message.ok_or_else(session_closed)??);
                 }
-                message = session.next() => drop(message.ok_or_else(closed)??),
-                () = tokio::time::sleep(TICK_INTERVAL) => {
-                    if self.world.faults_enabled() && self.world.chance(0.01) {
-                        if self.faults.crashes {
-                            self.crash();
-                        }
-                        tokio::time::sleep(self.world.random_millis(500..9000)).await;
-                        return Err(Status::unavailable("agent disconnected"));
-                    }
-                    let heartbeat_session = session_id.clone();
-                    let heartbeat =
-                        HeartbeatRequest { session_id: heartbeat_session, ..Default::default() };
-                    dispatcher.heartbeat(self.request(heartbeat)).await?;
-                    let skip_range = 0..=self.faults.skipped_ticks;
-                    let roll = self.world.with_rng(|rng| rng.random_range(skip_range));
-                    if roll == 0 || !self.world.faults_enabled() {
-                        self.advance_and_report(dispatcher, &session_id).await?;
-                        self.report_volumes().await;
-                    }
-                }
+                message = session.next() => drop(message.ok_or_else(session_closed)??),
+                () = tokio::time::sleep(TICK_INTERVAL) => self.tick(dispatcher, &session_id).await?,
             }
         }
     }
 
+    /// Sends a heartbeat and advances the tasks and volumes, unless a fault ends the session.
+    async fn tick(&mut self, dispatcher: &Dispatcher, session_id: &str) -> Result<(), Status> {
+        if self.world.faults_enabled() && self.world.chance(0.01) {
+            if self.faults.crashes {
+                self.crash();
+            }
+            tokio::time::sleep(self.world.random_millis(500..9000)).await;
+            return Err(Status::unavailable("agent disconnected"));
+        }
+
+        let heartbeat =
+            HeartbeatRequest { session_id: session_id.to_owned(), ..Default::default() };
+        dispatcher.heartbeat(self.request(heartbeat)).await?;
+
+        let roll = self.world.with_rng(|rng| rng.random_range(0..=self.faults.skipped_ticks));
+        if roll == 0 || !self.world.faults_enabled() {
+            self.advance_and_report(dispatcher, session_id).await?;
+            self.report_volumes().await;
+        }
+        Ok(())
+    }
+
     fn apply_assignments(&mut self, message: AssignmentsMessage) {
         self.apply_volume_assignments(&message);
+
         if message.r#type() == Type::Complete {
-            let is_assigned = |id: &String| {
-                let mut tasks =
-                    message.changes.iter().filter_map(|c| assigned_task(c.assignment.as_ref()));
-                tasks.any(|task| task.id == *id)
-            };
-            self.tasks.retain(|id, _| is_assigned(id));
+            let assigned: Vec<&Task> = message
+                .changes
+                .iter()
+                .filter_map(|change| assigned_task(change.assignment.as_ref()))
+                .collect();
+            self.tasks.retain(|id, _| assigned.iter().any(|task| task.id == *id));
         }
+
         for change in &message.changes {
             let Some(task) = assigned_task(change.assignment.as_ref()) else { continue };
             if change.action() == Action::Remove {
                 self.tasks.remove(&task.id);
                 continue;
             }
-            let (desired, state) = (task.desired_state(), task.state());
+
+            let desired = task.desired_state();
             let local = self.tasks.entry(task.id.clone()).or_insert(LocalTask {
                 desired,
-                state,
+                state: task.state(),
                 is_reported: true,
                 volumes: task.volumes.clone(),
                 awaiting_volumes: false,
@@ -184,23 +204,31 @@ impl Agent {
 
     fn apply_volume_assignments(&self, message: &AssignmentsMessage) {
         let mut disks = self.world.volumes.lock();
-        disks.unassign(&self.node_id, |_| message.r#type() == Type::Complete);
+        if message.r#type() == Type::Complete {
+            disks.unassign(&self.node_id, |_| true);
+        }
+
         for change in &message.changes {
             let item = change.assignment.as_ref().and_then(|assignment| assignment.item.as_ref());
             let Some(Item::Volume(assignment)) = item else { continue };
-            match assignment.volume.as_ref().filter(|_| change.action() != Action::Remove) {
-                Some(volume) => disks.assign(&self.node_id, volume),
-                None => disks.unassign(&self.node_id, |id| id == assignment.volume_id().as_str()),
+            match &assignment.volume {
+                Some(volume) if change.action() != Action::Remove => {
+                    disks.assign(&self.node_id, volume)
+                }
+                _ => disks.unassign(&self.node_id, |id| id == assignment.volume_id().as_str()),
             }
         }
     }
 
     /// Writes to the volumes of the started tasks.
     fn write_volumes(&self) {
-        let is_started =
-            |task: &&LocalTask| (TaskState::Starting..=TaskState::Running).contains(&task.state);
-        let bindings: Vec<_> =
-            self.tasks.values().filter(is_started).flat_map(|t| &t.volumes).collect();
+        let mut bindings = Vec::new();
+        for task in self.tasks.values() {
+            if (TaskState::Starting..=TaskState::Running).contains(&task.state) {
+                bindings.extend(&task.volumes);
+            }
+        }
+
         let result = self.world.volumes.lock().write(&self.node_id, &bindings);
         if let Err(reason) = result {
             self.world.report_violation(reason);
@@ -214,10 +242,12 @@ impl Agent {
         if report.copies.is_empty() && report.operations.is_empty() {
             return;
         }
+
         let Some((host, instance)) = self.world.leader() else { return };
         let managers = Managers::Replicated(instance.replica.clone());
         let service =
             NodeVolumesService::new(instance.replica.store(), managers, self.world.clock(host));
+
         let reported =
             instance.terminated.run_until_cancelled(service.report(&self.node_id, &report));
         if let Some(Err(error)) = reported.await {
@@ -241,11 +271,33 @@ impl Agent {
         while self.old_reports.len() > MAX_OLD_REPORTS {
             self.old_reports.pop_front();
         }
+
         if self.faults.repeats_reports && self.world.faults_enabled() {
             let duplicates: Vec<_> =
                 self.old_reports.iter().filter(|_| self.world.chance(0.2)).cloned().collect();
             updates.extend(duplicates);
             self.world.with_rng(|rng| updates.shuffle(rng));
+        }
+    }
+
+    /// Advances each task by at most one state.
+    fn advance_tasks(&mut self) {
+        for local in self.tasks.values_mut() {
+            let mut next = next_state(&self.world, local);
+
+            let disks = self.world.volumes.lock();
+            let is_blocked = local.state < TaskState::Starting
+                && local.desired < TaskState::Shutdown
+                && !local.volumes.iter().all(|binding| disks.can_mount(&self.node_id, binding));
+            if is_blocked {
+                next = next.min(local.state.max(TaskState::Preparing));
+            }
+
+            if next != local.state || is_blocked != local.awaiting_volumes {
+                local.is_reported = false;
+            }
+            local.state = next;
+            local.awaiting_volumes = is_blocked;
         }
     }
 
@@ -255,38 +307,28 @@ impl Agent {
         dispatcher: &Dispatcher,
         session_id: &str,
     ) -> Result<(), Status> {
-        let world = Arc::clone(&self.world);
-        for local in self.tasks.values_mut() {
-            let mut next = next_state(&world, local);
-            let is_blocked = local.state < TaskState::Starting
-                && local.desired < TaskState::Shutdown
-                && !local.volumes.iter().all(|b| world.volumes.lock().can_mount(&self.node_id, b));
-            if is_blocked {
-                next = next.min(local.state.max(TaskState::Preparing));
-            }
-            local.is_reported &= next == local.state && is_blocked == local.awaiting_volumes;
-            (local.state, local.awaiting_volumes) = (next, is_blocked);
-        }
+        self.advance_tasks();
         self.write_volumes();
-        let unreported = self.tasks.iter().filter(|(_, local)| !local.is_reported);
-        let mut updates: Vec<TaskStatusUpdate> = unreported
-            .map(|(id, local)| TaskStatusUpdate {
-                task_id: id.clone(),
-                status: Some(TaskStatus {
-                    state: local.state.into(),
-                    awaiting_volumes: local.awaiting_volumes,
-                    ..TaskStatus::default()
-                }),
-            })
-            .collect();
+
+        let mut updates = Vec::new();
+        for (id, local) in self.tasks.iter().filter(|(_, local)| !local.is_reported) {
+            let status = TaskStatus {
+                state: local.state.into(),
+                awaiting_volumes: local.awaiting_volumes,
+                ..TaskStatus::default()
+            };
+            updates.push(TaskStatusUpdate { task_id: id.clone(), status: Some(status) });
+        }
         let task_ids: Vec<String> = updates.iter().map(|update| update.task_id.clone()).collect();
         self.add_old_reports(&mut updates);
         if updates.is_empty() {
             return Ok(());
         }
+
         let session_id = session_id.to_owned();
         let request = self.request(UpdateTaskStatusRequest { session_id, updates });
         dispatcher.update_task_status(request).await?;
+
         for id in task_ids {
             if let Some(local) = self.tasks.get_mut(&id) {
                 local.is_reported = true;
@@ -294,6 +336,10 @@ impl Agent {
         }
         Ok(())
     }
+}
+
+fn session_closed() -> Status {
+    Status::unavailable("session closed")
 }
 
 fn assigned_task(assignment: Option<&swarm_api::Assignment>) -> Option<&Task> {
@@ -314,7 +360,11 @@ fn next_state(world: &World, local: &LocalTask) -> TaskState {
     if local.state == TaskState::Running && world.faults_enabled() && world.chance(0.01) {
         return TaskState::Failed;
     }
+
     let next =
         STARTUP_STATES.into_iter().find(|next| *next > local.state && *next <= local.desired);
-    next.filter(|_| world.chance(0.8)).unwrap_or(local.state)
+    match next {
+        Some(next) if world.chance(0.8) => next,
+        _ => local.state,
+    }
 }

@@ -21,27 +21,29 @@ pub struct Options {
 impl Options {
     /// Parses the arguments. Fails with a usage message on an unknown option or scenario, or an invalid value.
     pub fn parse(args: &[String], scenarios: ScenarioList<'_>) -> Result<Options, String> {
-        let usage = || usage(scenarios);
-        let scenario = scenarios.first().map_or_else(String::new, |(name, _)| (*name).to_owned());
+        let scenario = scenarios.first().map_or("", |(name, _)| name).to_owned();
         let mut options =
             Options { seed: 1, seed_count: 1, scenario, storm_secs: 30, verbose: false };
+
         let mut args = args.iter();
         while let Some(arg) = args.next() {
-            let mut value =
-                || args.next().ok_or_else(|| format!("{arg} requires a value\n{}", usage()));
+            let mut value = || {
+                args.next().ok_or_else(|| format!("{arg} requires a value\n{}", usage(scenarios)))
+            };
             match arg.as_str() {
                 "--seed" => options.seed = parse_number(arg, value()?)?,
                 "--seeds" => options.seed_count = parse_number(arg, value()?)?.max(1),
                 "--scenario" => options.scenario = value()?.clone(),
                 "--storm" => options.storm_secs = parse_number(arg, value()?)?,
                 "--verbose" => options.verbose = true,
-                _ => return Err(format!("unknown option {arg}\n{}", usage())),
+                _ => return Err(format!("unknown option {arg}\n{}", usage(scenarios))),
             }
         }
+
         if scenarios.iter().any(|(name, _)| *name == options.scenario) {
             Ok(options)
         } else {
-            Err(format!("unknown scenario {}\n{}", options.scenario, usage()))
+            Err(format!("unknown scenario {}\n{}", options.scenario, usage(scenarios)))
         }
     }
 }

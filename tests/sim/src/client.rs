@@ -56,8 +56,13 @@ pub struct Client {
 
 impl Client {
     pub fn new(world: &Arc<World>, recorder: &Arc<Recorder>, number: usize) -> Self {
-        let (world, recorder) = (Arc::clone(world), Arc::clone(recorder));
-        Self { world, recorder, number, target_host: 0, value_counter: 0 }
+        Self {
+            world: Arc::clone(world),
+            recorder: Arc::clone(recorder),
+            number,
+            target_host: 0,
+            value_counter: 0,
+        }
     }
 
     /// Runs until `stop` is cancelled. An operation in progress is always completed.
@@ -66,6 +71,7 @@ impl Client {
         while !stop.is_cancelled() {
             let delay = self.world.random_millis(5..250);
             stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+
             let register = self.world.with_rng(|rng| rng.random_range(0..REGISTER_COUNT));
             match self.world.with_rng(|rng| rng.random_range(0..10)) {
                 0..4 => {
@@ -76,7 +82,7 @@ impl Client {
                 4..8 => {
                     let from = last_values[register];
                     let removes = from.is_some() && self.world.chance(0.1);
-                    let to = (!removes).then(|| self.unique_value());
+                    let to = if removes { None } else { Some(self.unique_value()) };
                     if let Outcome::Done = self.swap(register, from, to).await {
                         last_values[register] = to;
                     }
@@ -97,6 +103,7 @@ impl Client {
         if let Some(instance) = self.world.instance(self.target_host) {
             return Some((self.target_host, instance));
         }
+
         let running = self.world.running_hosts();
         let index = self.world.with_rng(|rng| rng.random_range(0..running.len().max(1)));
         self.target_host = *running.get(index)?;
@@ -109,6 +116,7 @@ impl Client {
             StoreError::NotLeader { leader: Some(leader) } => index_from_node_id(&leader.node_id),
             _ => None,
         };
+
         let hosts = self.world.settings.host_count;
         self.target_host =
             leader_hint.unwrap_or_else(|| self.world.with_rng(|rng| rng.random_range(0..hosts)));
@@ -117,6 +125,7 @@ impl Client {
     /// Reads a register. Returns `None` if all attempts fail.
     pub async fn read(&mut self, register: usize) -> Option<Value> {
         let pending = self.recorder.begin(register, None);
+
         for _ in 0..MAX_ATTEMPTS {
             if let Some((_, instance)) = self.pick_manager() {
                 let barrier = instance.replica.read_barrier();
@@ -136,6 +145,7 @@ impl Client {
             }
             tokio::time::sleep(self.world.random_millis(20..200)).await;
         }
+
         None
     }
 
@@ -144,6 +154,7 @@ impl Client {
         let request_id = format!("c-{}", self.unique_value());
         let id = self.world.with_rng(swarm_api::id::new_id);
         let pending = self.recorder.begin(register, Some(Op::Unknown(from, to)));
+
         let mut maybe_applied = false;
         for _ in 0..MAX_ATTEMPTS {
             let outcome = match self.pick_manager() {
@@ -155,6 +166,7 @@ impl Client {
                 }
                 None => Outcome::NotApplied(StoreError::NotLeader { leader: None }),
             };
+
             match outcome {
                 Outcome::Done => {
                     self.log(format!("register {register}: swapped {from:?} for {to:?}"));
@@ -173,6 +185,7 @@ impl Client {
             }
             tokio::time::sleep(self.world.random_millis(20..200)).await;
         }
+
         self.log(format!(
             "register {register}: outcome of swapping {from:?} for {to:?} is unknown"
         ));
@@ -195,6 +208,7 @@ impl Client {
         let transaction = store.transact_idempotent(self.world.now_ns(host), request_id, change);
         let result = instance.terminated.run_until_cancelled(transaction).await;
         self.world.observe(host);
+
         match result {
             Some(Ok(()) | Err(WriteError::Failed(StoreError::DuplicateRequest { .. }))) => {
                 Outcome::Done
@@ -214,6 +228,7 @@ impl Client {
             format!("u{}", self.world.with_rng(|rng| rng.random_range(0..CONTENDED_NAME_COUNT)));
         let id = self.world.with_rng(swarm_api::id::new_id);
         let Some((host, instance)) = self.pick_manager() else { return };
+
         let change = |tx: &mut Transaction| {
             let existing_id = tx.view().by_name::<Config>(&name).map(|config| config.id.clone());
             match existing_id {
@@ -222,6 +237,7 @@ impl Client {
             }
             Ok(())
         };
+
         if let Outcome::NotApplied(error) = self.write(host, &instance, "", change).await {
             self.redirect(&error);
         }
@@ -237,6 +253,7 @@ impl Client {
         while start.elapsed() < timeout && !self.world.aborted.is_cancelled() {
             let to = self.unique_value();
             let Some((host, instance)) = self.pick_manager() else { continue };
+
             let id = format!("progress-{to}");
             let change = |tx: &mut Transaction| Ok(tx.create(config(&id, &id))?);
             match self.write(host, &instance, &id, change).await {
@@ -244,8 +261,10 @@ impl Client {
                 Outcome::NotApplied(error) => self.redirect(&error),
                 Outcome::Unknown | Outcome::Mismatch => {}
             }
+
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         Err(format!("progress: no write was acknowledged within {timeout:?}"))
     }
 }
@@ -279,11 +298,13 @@ fn compare_and_swap(
     if existing.as_ref().and_then(register_value) != from {
         return Err(WriteError::Mismatch);
     }
+
     let spec = to.map(|value| SecretSpec {
         annotations: annotations(name),
         data: value.to_be_bytes().to_vec(),
         ..SecretSpec::default()
     });
+
     match (existing, spec) {
         (Some(secret), Some(spec)) => tx.update(Secret { spec: Some(spec), ..secret })?,
         (Some(secret), None) => tx.remove::<Secret>(&secret.id)?,

@@ -21,13 +21,12 @@ pub struct NetworkConditions {
 
 impl Default for NetworkConditions {
     fn default() -> Self {
-        let (cut_links, max_spike) = (BTreeSet::new(), Duration::from_millis(1500));
         Self {
-            cut_links,
+            cut_links: BTreeSet::new(),
             loss_rate: 0.0,
             duplication_rate: 0.0,
             spike_rate: 0.0,
-            max_spike,
+            max_spike: Duration::from_millis(1500),
             latency_ms: (1, 4),
         }
     }

@@ -16,9 +16,11 @@ use crate::world::World;
 pub async fn run(world: Arc<World>, stop: CancellationToken) {
     let tasks = TaskTracker::new();
     let membership_lock = Arc::new(tokio::sync::Mutex::new(()));
+
     while !stop.is_cancelled() {
         let delay = world.random_millis(200..2500);
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
+
         let host = world.with_rng(|rng| rng.random_range(0..world.settings.host_count));
         match world.with_rng(|rng| rng.random_range(0..100)) {
             0..22 => {
@@ -43,7 +45,8 @@ pub async fn run(world: Arc<World>, stop: CancellationToken) {
                 tasks.spawn(async move { fill_disk(&world, host).await });
             }
             _ => {
-                let (world, membership_lock) = (Arc::clone(&world), Arc::clone(&membership_lock));
+                let world = Arc::clone(&world);
+                let membership_lock = Arc::clone(&membership_lock);
                 tasks.spawn(async move {
                     // Allow only one membership change at a time.
                     let Ok(_guard) = membership_lock.try_lock() else { return };
@@ -86,7 +89,10 @@ async fn fill_disk(world: &World, host: usize) {
 
 async fn crash_all(world: &Arc<World>) {
     let running = world.running_hosts();
-    running.iter().for_each(|host| world.crash(*host));
+    for host in &running {
+        world.crash(*host);
+    }
+
     tokio::time::sleep(downtime(world)).await;
     for host in running {
         world.start(host).await;
@@ -97,6 +103,7 @@ async fn crash_all(world: &Arc<World>) {
 fn partition(world: &World) {
     let mut hosts: Vec<usize> = (0..world.settings.host_count).collect();
     world.with_rng(|rng| hosts.shuffle(rng));
+
     let message = match world.with_rng(|rng| rng.random_range(0..4)) {
         0 => {
             let index = world.with_rng(|rng| rng.random_range(1..hosts.len()));
@@ -133,17 +140,19 @@ fn join_node_ids(hosts: &[usize]) -> String {
 }
 
 fn degrade_network(world: &World) {
-    let (loss, duplication, spike, max_latency) = world.with_rng(|rng| {
-        let probability = |rng: &mut rand::rngs::StdRng| rng.random_range(0.0..0.15);
-        (probability(rng), probability(rng), probability(rng), rng.random_range(4..60))
-    });
+    let loss = world.with_rng(|rng| rng.random_range(0.0..0.15));
+    let duplication = world.with_rng(|rng| rng.random_range(0.0..0.15));
+    let spike = world.with_rng(|rng| rng.random_range(0.0..0.15));
+    let max_latency = world.with_rng(|rng| rng.random_range(4..60));
     world.trace.record(format!(
         "network degraded: loss {loss:.3}, duplication {duplication:.3}, spikes {spike:.3}, \
          latency {max_latency} ms"
     ));
+
     let mut conditions = world.conditions();
-    (conditions.loss_rate, conditions.duplication_rate, conditions.spike_rate) =
-        (loss, duplication, spike);
+    conditions.loss_rate = loss;
+    conditions.duplication_rate = duplication;
+    conditions.spike_rate = spike;
     conditions.latency_ms = (1, max_latency);
 }
 

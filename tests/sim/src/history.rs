@@ -62,10 +62,17 @@ pub struct Recorder {
 
 #[derive(Default)]
 struct RecorderState {
-    /// Events per register in chronological order: the operation ID, and `true` for an invocation or `false` for a response.
-    events: BTreeMap<usize, Vec<(usize, bool)>>,
+    /// Events per register in chronological order.
+    events: BTreeMap<usize, Vec<Event>>,
     /// Outcome of each operation, indexed by operation ID.
     outcomes: Vec<Option<Op>>,
+}
+
+/// The start or the end of the operation with this ID.
+#[derive(Clone, Copy)]
+enum Event {
+    Invocation(usize),
+    Response(usize),
 }
 
 impl Recorder {
@@ -74,7 +81,7 @@ impl Recorder {
         let mut state = self.state.lock();
         let op_id = state.outcomes.len();
         state.outcomes.push(fallback);
-        state.events.entry(register).or_default().push((op_id, true));
+        state.events.entry(register).or_default().push(Event::Invocation(op_id));
         PendingOp { register, op_id }
     }
 
@@ -82,9 +89,10 @@ impl Recorder {
     pub fn end(&self, pending: PendingOp, outcome: Op) {
         let mut state = self.state.lock();
         state.outcomes[pending.op_id] = Some(outcome);
+
         // An operation without a response may take effect at any time until the end of the run.
         if !matches!(outcome, Op::Unknown(..)) {
-            state.events.entry(pending.register).or_default().push((pending.op_id, false));
+            state.events.entry(pending.register).or_default().push(Event::Response(pending.op_id));
         }
     }
 
@@ -110,6 +118,7 @@ impl Recorder {
             if actions.is_empty() {
                 continue;
             }
+
             let history = format!("{actions:?}");
             if !WGLChecker::<Register>::is_linearizable(History::from_actions(actions)) {
                 return Err(format!(
@@ -122,21 +131,28 @@ impl Recorder {
 }
 
 /// Converts events to the checker's format. Operations without a response complete at the end of the history.
-fn to_actions(events: &[(usize, bool)], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
+fn to_actions(events: &[Event], outcomes: &[Option<Op>]) -> Vec<(usize, Action<Op>)> {
     let mut actions = Vec::new();
     let mut unanswered = Vec::new();
-    for (op_id, is_call) in events {
-        // Skip reads that never completed.
-        let Some(op) = outcomes[*op_id] else { continue };
-        if *is_call {
-            actions.push((*op_id, Action::Call(op)));
-            unanswered.push((*op_id, op));
-        } else {
-            actions.push((*op_id, Action::Response(op)));
-            unanswered.retain(|(other, _)| other != op_id);
+
+    for event in events {
+        let (Event::Invocation(op_id) | Event::Response(op_id)) = *event;
+        // Skip discarded operations, and reads that never completed.
+        let Some(op) = outcomes[op_id] else { continue };
+
+        match event {
+            Event::Invocation(_) => {
+                actions.push((op_id, Action::Call(op)));
+                unanswered.push((op_id, op));
+            }
+            Event::Response(_) => {
+                actions.push((op_id, Action::Response(op)));
+                unanswered.retain(|(other, _)| *other != op_id);
+            }
         }
     }
-    actions.extend(unanswered.into_iter().map(|(number, op)| (number, Action::Response(op))));
+
+    actions.extend(unanswered.into_iter().map(|(op_id, op)| (op_id, Action::Response(op))));
     actions
 }
 

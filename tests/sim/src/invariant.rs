@@ -103,6 +103,8 @@ impl Invariants {
     }
 
     pub fn reset_host(&mut self, host: usize) {
-        self.0.iter_mut().for_each(|invariant| invariant.reset_host(host));
+        for invariant in &mut self.0 {
+            invariant.reset_host(host);
+        }
     }
 }

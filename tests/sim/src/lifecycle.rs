@@ -35,8 +35,10 @@ impl World {
             (host.disk.clone(), host.processor.clone(), host.start_count)
         };
         self.trace.record(format!("{} starts, generation {generation}", node_id(host)));
+
         let config = ReplicaConfig::new("", node_id(host), addr(host), DISK_KEY)
             .with_simulation(disk, processor);
+
         let world = Arc::clone(self);
         // Spawn a task so that startup completes even if the caller is cancelled.
         let startup =
@@ -57,13 +59,16 @@ impl World {
         config.snapshot_interval = self.settings.snapshot_every;
         config.retained_entries = self.settings.snapshot_every / 8;
         config.commit_timeout = Duration::from_secs(4);
+
         let link = SimTransport { world: Arc::clone(self), host, generation };
         match Replica::open(config, Arc::new(link)).await {
             Ok(replica) => {
                 let (leader_state_tx, leader_state) = watch::channel(LeaderState::Unknown);
                 let terminated = CancellationToken::new();
-                let register = || features::register(self, host, &replica, &terminated);
-                let features = self.settings.full_managers.then(register);
+                let features = self
+                    .settings
+                    .full_managers
+                    .then(|| features::register(self, host, &replica, &terminated));
                 let instance = Instance {
                     generation,
                     replica,
@@ -72,6 +77,7 @@ impl World {
                     controller_statuses: Statuses::default(),
                     leader_state,
                 };
+
                 self.spawn_term_runner(host, &instance, leader_state_tx);
                 self.watch_fatal_errors(host, &instance);
                 self.hosts.lock()[host].instance = Some(instance);
@@ -92,12 +98,13 @@ impl World {
         leader_state: watch::Sender<LeaderState>,
     ) {
         let Some(features) = instance.features.clone() else { return };
+        let is_first_start = host == 0 && instance.generation == 1;
         let term_runner = TermRunner {
             replica: instance.replica.clone(),
             store: instance.replica.store(),
             clock: self.clock(host),
             local_node_id: node_id(host),
-            seed: (host == 0 && instance.generation == 1).then(cluster_seed).flatten(),
+            seed: if is_first_start { cluster_seed() } else { None },
             leader_state,
             controllers: Arc::new(move |term, controllers| {
                 features.add_leader_controllers(term, controllers);
@@ -105,7 +112,9 @@ impl World {
             statuses: instance.controller_statuses.clone(),
             cancel: instance.terminated.clone(),
         };
-        let (world, terminated) = (Arc::clone(self), instance.terminated.clone());
+
+        let world = Arc::clone(self);
+        let terminated = instance.terminated.clone();
         tokio::spawn(async move {
             if let Err(reason) = term_runner.run().await
                 && !terminated.is_cancelled()
@@ -119,7 +128,8 @@ impl World {
 
     /// Reports a fatal replica error as a violation, unless the host has lost power.
     fn watch_fatal_errors(self: &Arc<Self>, host: usize, instance: &Instance) {
-        let (world, instance) = (Arc::clone(self), instance.clone());
+        let world = Arc::clone(self);
+        let instance = instance.clone();
         tokio::spawn(async move {
             let mut fatal = instance.replica.watch_fatal_error();
             let result =
@@ -145,7 +155,9 @@ impl World {
     /// Like [`Self::crash`], but the other hosts observe that the manager's process has exited.
     pub fn kill(self: &Arc<Self>, host: usize) {
         self.crash(host);
-        self.running_hosts().into_iter().for_each(|observer| self.report_exit(observer, host));
+        for observer in self.running_hosts() {
+            self.report_exit(observer, host);
+        }
     }
 
     /// Stops a host's manager gracefully.
@@ -159,8 +171,10 @@ impl World {
 
     /// Limits the free space on a host's disk to `available` bytes, or removes the limit.
     pub fn limit_disk_space(&self, host: usize, available: Option<usize>) {
-        let space = available
-            .map_or("unlimited space".to_owned(), |available| format!("{available} bytes free"));
+        let space = match available {
+            Some(available) => format!("{available} bytes free"),
+            None => "unlimited space".to_owned(),
+        };
         self.trace.record(format!("{} has {space} on its disk", node_id(host)));
         self.hosts.lock()[host].disk.set_free_space(available);
     }
@@ -183,6 +197,7 @@ impl World {
         let mut hosts = self.hosts.lock();
         let host = &mut hosts[host];
         let instance = host.instance.take()?;
+
         instance.terminated.cancel();
         host.powered_generation = 0;
         host.disk = self.with_rng(|rng| {

@@ -40,6 +40,7 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let passed = match options.seed_count {
         1 => scenario::run_one(&options),
         _ => parallel::run_all(&options),

@@ -13,12 +13,15 @@ pub async fn bootstrap(world: &Arc<World>, size: usize) -> Result<(), String> {
     for host in 0..world.settings.host_count {
         world.start(host).await;
     }
+
     let first = world.instance(0).ok_or("first manager is not running")?;
     first.replica.bootstrap(random_raft_id(world)).await.map_err(|e| e.to_string())?;
+
     for host in 1..size {
         let instance = world.instance(host).ok_or("manager is not running")?;
         instance.replica.prepare_join(random_raft_id(world)).await.map_err(|e| e.to_string())?;
         let member = world.member(host, &instance.replica).ok_or("manager has no Raft ID")?;
+
         let mut attempts = 0;
         // The leader rejects the request if its disk stalls for longer than its lease, so retry.
         while let Err(error) = first.replica.add_member(member.clone()).await {
@@ -47,8 +50,7 @@ pub fn members(world: &World) -> Vec<MemberState> {
 
 fn is_voting_member(world: &World, host: usize) -> bool {
     let raft_id = world.instance(host).and_then(|instance| instance.replica.raft_id());
-    let is_voter = |m: &MemberState| m.is_voter && Some(m.member.raft_id) == raft_id;
-    members(world).iter().any(is_voter)
+    members(world).iter().any(|state| state.is_voter && Some(state.member.raft_id) == raft_id)
 }
 
 /// Adds a host to the group, as a new member or with a new Raft ID.
@@ -57,12 +59,14 @@ pub async fn add(world: &Arc<World>, host: usize) {
     if is_voting_member(world, host) {
         return;
     }
+
     if instance.replica.raft_id().is_none() {
         let prepared = instance.replica.prepare_join(random_raft_id(world));
         if !matches!(instance.terminated.run_until_cancelled(prepared).await, Some(Ok(()))) {
             return;
         }
     }
+
     let Some(member) = world.member(host, &instance.replica) else { return };
     let Some((leader, leader_instance)) = world.leader() else { return };
     world.trace.record(format!("{} adds {}", node_id(leader), node_id(host)));
@@ -84,6 +88,7 @@ pub async fn remove(world: &Arc<World>, host: usize) {
     if leader == host || members(world).iter().filter(|m| m.is_voter).count() < 3 {
         return;
     }
+
     let name = node_id(host);
     world.trace.record(format!("{} removes {name}", node_id(leader)));
     let removal = leader_instance.replica.remove_member(&name);
@@ -103,13 +108,15 @@ pub async fn remove(world: &Arc<World>, host: usize) {
 /// state. Only then is it safe to lose a disk.
 pub fn is_intact(world: &World) -> bool {
     let members = members(world);
-    let is_running = |m: &MemberState| {
-        let host = index_from_node_id(&m.member.node_id);
-        let instance = host.and_then(|host| world.instance(host));
-        instance.and_then(|instance| instance.replica.raft_id()) == Some(m.member.raft_id)
-    };
-    members.iter().filter(|m| m.is_voter).count() >= 3
-        && members.iter().all(|m| m.is_voter && is_running(m))
+    let all_intact = members.iter().all(|state| state.is_voter && is_running(world, state));
+    members.len() >= 3 && all_intact
+}
+
+/// Returns whether the member's host runs a manager that still has the member's Raft ID.
+fn is_running(world: &World, state: &MemberState) -> bool {
+    let host = index_from_node_id(&state.member.node_id);
+    let Some(instance) = host.and_then(|host| world.instance(host)) else { return false };
+    instance.replica.raft_id() == Some(state.member.raft_id)
 }
 
 /// Wipes a member's disk and rejoins it with a new Raft ID.
@@ -117,9 +124,11 @@ pub async fn lose_disk(world: &Arc<World>, host: usize) {
     if !is_intact(world) || !is_voting_member(world, host) {
         return;
     }
+
     world.wipe_disk(host);
     tokio::time::sleep(world.random_millis(100..3000)).await;
     world.start(host).await;
+
     while !is_voting_member(world, host) && !world.aborted.is_cancelled() {
         add(world, host).await;
         tokio::time::sleep(world.random_millis(500..2000)).await;

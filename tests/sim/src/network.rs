@@ -31,8 +31,11 @@ impl World {
         tokio::spawn(async move {
             // The closed connection, the probe and its rejection each cross the network.
             tokio::time::sleep(latency * 3 + world.cpu_delay(observer)).await;
-            let (observer_id, host_id) = (node_id(observer), node_id(host));
-            world.trace.record(format!("{observer_id} observes an exit of {host_id}"));
+            world.trace.record(format!(
+                "{} observes an exit of {}",
+                node_id(observer),
+                node_id(host)
+            ));
             // Fails if no manager follows a leader.
             let _ = world.exits.send((observer, host));
         });
@@ -48,6 +51,7 @@ impl World {
                 rng.random_range(min..=max)
             };
             let latency = Duration::from_millis(latency);
+
             let is_cut = conditions.cut_links.contains(&(from, to));
             if is_cut && rng.random_bool(REJECT_PROBABILITY) {
                 Delivery::Unroutable(latency)
@@ -97,6 +101,7 @@ impl Transport for SimTransport {
                 let len = self.world.with_rng(|rng| rng.random_range(0..chunk_data.len()));
                 chunk_data.truncate(len);
             }
+
             self.world.trace.record(format!(
                 "{} to {}: snapshot in {} chunks",
                 node_id(self.host),
@@ -136,6 +141,7 @@ impl SimTransport {
         if !self.is_powered() {
             return time_out(to).await;
         }
+
         let latency = match self.world.plan_delivery(self.host, to) {
             Delivery::Lost => return time_out(to).await,
             Delivery::Unroutable(latency) => {
@@ -144,6 +150,7 @@ impl SimTransport {
             }
             Delivery::Arrives(latency) => latency,
         };
+
         let duplication = self.world.conditions().duplication_rate;
         if let Payload::Call(rpc, body) = &payload
             && self.world.chance(duplication)
@@ -158,6 +165,7 @@ impl SimTransport {
                 None,
             ));
         }
+
         let (reply_tx, response) = oneshot::channel();
         // Once sent, the message is delivered even if the caller stops waiting.
         let route = (self.host, to);
@@ -177,6 +185,7 @@ async fn deliver(
     reply_tx: Option<oneshot::Sender<RpcResult>>,
 ) {
     tokio::time::sleep(latency + world.cpu_delay(to)).await;
+
     let response = match world.instance(to) {
         None => unreachable_error(to, "connection refused"),
         Some(instance) => {
@@ -187,6 +196,7 @@ async fn deliver(
                     instance.replica.handle_snapshot(Box::pin(chunks)).await
                 }
             };
+
             if instance.terminated.is_cancelled() {
                 return;
             }
@@ -194,6 +204,7 @@ async fn deliver(
             response.map_err(|e| TransportError::Failed { addr: addr(to), reason: e.to_string() })
         }
     };
+
     let Some(reply_tx) = reply_tx else { return };
     if let Delivery::Arrives(latency) = world.plan_delivery(to, from) {
         tokio::time::sleep(latency + world.cpu_delay(from)).await;

@@ -58,10 +58,12 @@ pub async fn run(world: Arc<World>, workload: Workload, stop: CancellationToken)
         };
         stop.run_until_cancelled(tokio::time::sleep(delay)).await;
         let Some((host, instance)) = world.leader() else { continue };
+
         action_number += 1;
         let store = instance.replica.store();
         let managers = Managers::Replicated(instance.replica.clone());
         let control = Control::new(store, managers, world.clock(host));
+
         let action = instance.terminated.run_until_cancelled(random_action(
             &world,
             &control,
@@ -89,54 +91,72 @@ async fn random_action(
     if workload == Workload::Stateful && world.chance(0.3) {
         return move_or_cancel(world, control).await;
     }
-    let (services, max_replicas) = workload.limits();
-    let (number, replicas, choice) = world.with_rng(|rng| {
-        let number = rng.random_range(0..services);
-        (number, rng.random_range(0..=max_replicas), rng.random_range(0..10))
-    });
+
+    let (service_count, max_replicas) = workload.limits();
+    let number = world.with_rng(|rng| rng.random_range(0..service_count));
+    let mut replicas = world.with_rng(|rng| rng.random_range(0..=max_replicas));
+    let choice = world.with_rng(|rng| rng.random_range(0..10));
     // Volumes move mostly while their tasks run.
-    let replicas = if workload == Workload::Stateful && choice != 9 { 1 } else { replicas };
+    if workload == Workload::Stateful && choice != 9 {
+        replicas = 1;
+    }
+
     let name = format!("s{number}");
     let list =
         control.list_services(Request::new(ListServicesRequest::default())).await?.into_inner();
-    let has_name = |s: &&Service| {
-        s.spec.as_ref().and_then(|spec| spec.annotations.as_ref()).is_some_and(|a| a.name == name)
-    };
-    let Some(service) = list.services.iter().find(has_name) else {
+    let Some(service) = list.services.iter().find(|service| service.spec_name() == name) else {
         let mut spec = service_spec(&name, replicas, action_number);
         match workload {
             Workload::Simple => {}
             Workload::Constrained => add_constraints(&mut spec, number),
             Workload::Stateful => add_volumes(&mut spec, number),
         }
-        let spec = Some(spec);
-        let mut request =
-            Request::new(CreateServiceRequest { spec, registry_auth: None, ..Default::default() });
-        if let Ok(id) = format!("operator-{action_number}").parse() {
-            request.metadata_mut().insert(request_id::HEADER, id);
-        }
-        control.create_service(request).await?;
+        create(control, spec, action_number).await?;
         return Ok(format!("creates {name} with {replicas} replicas"));
     };
+
     if choice == 0 {
-        control
-            .remove_service(Request::new(RemoveServiceRequest { service: name.clone() }))
-            .await?;
+        let request = RemoveServiceRequest { service: name.clone() };
+        control.remove_service(Request::new(request)).await?;
         return Ok(format!("removes {name}"));
     }
-    let mut changed = service.spec.clone().unwrap_or_default();
-    changed.mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
-    if choice < 4
-        && let Some(task) = changed.task.as_mut()
-    {
+
+    let is_forced = choice < 4;
+    scale(control, service, replicas, is_forced).await?;
+    Ok(format!("scales {name} to {replicas}{}", if is_forced { ", forced" } else { "" }))
+}
+
+async fn create(control: &Control, spec: ServiceSpec, action_number: u64) -> Result<(), Status> {
+    let mut request = Request::new(CreateServiceRequest { spec: Some(spec), ..Default::default() });
+    if let Ok(id) = format!("operator-{action_number}").parse() {
+        request.metadata_mut().insert(request_id::HEADER, id);
+    }
+
+    control.create_service(request).await?;
+    Ok(())
+}
+
+/// Sets the number of replicas. A forced update also replaces all tasks.
+async fn scale(
+    control: &Control,
+    service: &Service,
+    replicas: u64,
+    is_forced: bool,
+) -> Result<(), Status> {
+    let mut spec = service.spec.clone().unwrap_or_default();
+    spec.mode = Some(Mode::Replicated(ReplicatedMode { replicas }));
+    if is_forced && let Some(task) = &mut spec.task {
         task.force_update += 1;
     }
-    let version = service.meta.as_ref().and_then(|meta| meta.version);
-    let service_id = service.id.clone();
-    let request =
-        UpdateServiceRequest { service_id, version, spec: Some(changed), ..Default::default() };
+
+    let request = UpdateServiceRequest {
+        service_id: service.id.clone(),
+        version: service.meta.as_ref().and_then(|meta| meta.version),
+        spec: Some(spec),
+        ..Default::default()
+    };
     control.update_service(Request::new(request)).await?;
-    Ok(format!("scales {name} to {replicas}{}", if choice < 4 { ", forced" } else { "" }))
+    Ok(())
 }
 
 /// Reactivates a drained worker if there is one, and otherwise drains a random worker.
@@ -144,35 +164,38 @@ async fn toggle_drain(world: &World, control: &Control) -> Result<String, Status
     let nodes =
         control.list_nodes(Request::new(ListNodesRequest::default())).await?.into_inner().nodes;
     let workers: Vec<Node> = nodes.into_iter().filter(|n| n.role() == NodeRole::Worker).collect();
-    let is_drained =
-        |n: &&Node| n.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Drain);
+
     let index = world.with_rng(|rng| rng.random_range(0..workers.len().max(1)));
-    let Some(node) = workers.iter().find(is_drained).or_else(|| workers.get(index)) else {
-        return Ok("found no worker".to_owned());
+    let drained = workers.iter().find(|node| is_drained(node));
+    let (node, availability, verb) = match (drained, workers.get(index)) {
+        (Some(node), _) => (node, NodeAvailability::Active, "activates"),
+        (None, Some(node)) => (node, NodeAvailability::Drain, "drains"),
+        (None, None) => return Ok("found no worker".to_owned()),
     };
+
     let mut spec = node.spec.clone().unwrap_or_default();
-    let should_drain = !is_drained(&node);
-    spec.set_availability(if should_drain {
-        NodeAvailability::Drain
-    } else {
-        NodeAvailability::Active
-    });
+    spec.set_availability(availability);
     let version = node.meta.as_ref().and_then(|meta| meta.version);
     let request = UpdateNodeRequest { node_id: node.id.clone(), version, spec: Some(spec) };
     control.update_node(Request::new(request)).await?;
-    Ok(format!("{} {}", if should_drain { "drains" } else { "activates" }, node.id))
+    Ok(format!("{verb} {}", node.id))
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.spec.as_ref().is_some_and(|spec| spec.availability() == NodeAvailability::Drain)
 }
 
 /// Moves a random volume to a random worker, or cancels its operation.
 async fn move_or_cancel(world: &World, control: &Control) -> Result<String, Status> {
-    let (volume, node) = world.with_rng(|rng| {
-        (format!("v{}", rng.random_range(0..VOLUME_COUNT)), format!("w{}", rng.random_range(1..=3)))
-    });
+    let volume = format!("v{}", world.with_rng(|rng| rng.random_range(0..VOLUME_COUNT)));
+    let node = format!("w{}", world.with_rng(|rng| rng.random_range(1..=3)));
+
     if world.chance(0.2) {
         let request = CancelVolumeOperationRequest { volume: volume.clone() };
         control.cancel_volume_operation(Request::new(request)).await?;
         return Ok(format!("cancels the operation on {volume}"));
     }
+
     let message = format!("moves {volume} to {node}");
     control
         .move_volume(Request::new(MoveVolumeRequest { volume, node, bandwidth_limit: 0 }))
@@ -183,44 +206,44 @@ async fn move_or_cancel(world: &World, control: &Control) -> Result<String, Stat
 /// Mounts the volume `number`, or the first two volumes if there is none with that number.
 fn add_volumes(spec: &mut ServiceSpec, number: usize) {
     let volumes = if number < VOLUME_COUNT { number..=number } else { 0..=1 };
-    let mount = |n| Mount { source: format!("v{n}"), target: format!("/v{n}"), ..Mount::default() };
-    spec.task
-        .get_or_insert_default()
-        .container
-        .get_or_insert_default()
-        .mounts
-        .extend(volumes.map(mount));
+    let container = spec.task.get_or_insert_default().container.get_or_insert_default();
+    for volume in volumes {
+        container.mounts.push(Mount {
+            source: format!("v{volume}"),
+            target: format!("/v{volume}"),
+            ..Mount::default()
+        });
+    }
 }
 
 /// Adds a placement requirement selected by `number`: a port, constraint, replica limit, reservation or spread preference.
 fn add_constraints(spec: &mut ServiceSpec, number: usize) {
+    let order =
+        if number.is_multiple_of(2) { UpdateOrder::StopFirst } else { UpdateOrder::StartFirst };
     let update_config = UpdateConfig {
         parallelism: 8,
         monitor: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
         failure_action: FailureAction::FailureContinue.into(),
-        order: if number.is_multiple_of(2) {
-            UpdateOrder::StopFirst
-        } else {
-            UpdateOrder::StartFirst
-        }
-        .into(),
+        order: order.into(),
         ..UpdateConfig::default()
     };
-    (spec.update, spec.rollback) = (Some(update_config), Some(update_config));
-    let published = 8000 + number as u32;
-    let port = PortConfig { target: 80, published, ..PortConfig::default() };
-    let mut publish = |mode: PublishMode| {
-        let port = PortConfig { mode: mode.into(), ..port.clone() };
-        spec.endpoint.get_or_insert_default().ports.push(port);
-    };
-    match number % 6 {
-        0 => publish(PublishMode::Host),
-        1 => publish(PublishMode::Ingress),
-        _ => {}
-    }
+    spec.update = Some(update_config);
+    spec.rollback = Some(update_config);
+
     let task = spec.task.get_or_insert_default();
     let placement = task.placement.get_or_insert_default();
     match number % 6 {
+        0 | 1 => {
+            let mode =
+                if number.is_multiple_of(6) { PublishMode::Host } else { PublishMode::Ingress };
+            let port = PortConfig {
+                target: 80,
+                published: 8000 + number as u32,
+                mode: mode.into(),
+                ..PortConfig::default()
+            };
+            spec.endpoint.get_or_insert_default().ports.push(port);
+        }
         2 => placement.constraints.push("node.labels.disk==ssd".to_owned()),
         3 => placement.max_replicas = 1,
         4 => {
@@ -228,10 +251,9 @@ fn add_constraints(spec: &mut ServiceSpec, number: usize) {
                 task.resources.get_or_insert_default().reservations.get_or_insert_default();
             reserved.memory_bytes = 300 << 20;
         }
-        5 => placement
+        _ => placement
             .preferences
             .push(PlacementPreference { spread: "node.labels.zone".to_owned() }),
-        _ => {}
     }
 }
 

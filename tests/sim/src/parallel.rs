@@ -14,6 +14,7 @@ pub fn run_all(options: &Options) -> bool {
     let next_seed = AtomicU64::new(options.seed);
     let end = options.seed.saturating_add(options.seed_count);
     let failed = Mutex::new(Vec::new());
+
     let workers = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..workers {
@@ -30,6 +31,7 @@ pub fn run_all(options: &Options) -> bool {
             });
         }
     });
+
     let mut failed = failed.into_inner();
     failed.sort_unstable();
     let elapsed = start.elapsed().as_secs_f64();
@@ -41,6 +43,7 @@ pub fn run_all(options: &Options) -> bool {
         options.seed_count - failed.len() as u64,
         options.seed_count
     );
+
     for seed in &failed {
         println!(
             "to reproduce: cargo xtask sim --scenario {} --storm {} --seed {seed}",
@@ -57,6 +60,7 @@ fn run_in_subprocess(options: &Options, seed: u64) -> bool {
         command.args(["--storm", &options.storm_secs.to_string()]);
         command.output()
     });
+
     match outcome {
         Ok(Output { status, stdout, .. }) if status.success() => {
             if options.verbose {
@@ -65,7 +69,8 @@ fn run_in_subprocess(options: &Options, seed: u64) -> bool {
             true
         }
         Ok(Output { status, stdout, stderr }) => {
-            let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+            let out = String::from_utf8_lossy(&stdout);
+            let err = String::from_utf8_lossy(&stderr);
             println!("seed {seed}: {status}\n{out}{err}");
             false
         }

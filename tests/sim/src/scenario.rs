@@ -123,6 +123,7 @@ pub fn run_one(options: &Options) -> bool {
         PANICKED.store(true, Ordering::SeqCst);
         default_hook(info);
     }));
+
     let options = options.clone();
     let thread = std::thread::Builder::new().stack_size(STACK_SIZE).name("run".to_owned());
     let run = thread.spawn(move || {
@@ -136,6 +137,7 @@ fn simulate(options: &Options) -> bool {
     let Some(scenario) = SCENARIOS.iter().find(|s| s.name == options.scenario) else {
         return false;
     };
+
     let runtime = match SimRuntime::new(options.seed) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -143,10 +145,12 @@ fn simulate(options: &Options) -> bool {
             return false;
         }
     };
+
     runtime.block_on(async {
         let settings = (scenario.settings)(options.seed);
         let world = World::new(options.seed, settings, options.verbose);
         let run = (scenario.run)(Arc::clone(&world), options.clone());
+
         let run = world.aborted.run_until_cancelled(run);
         let outcome = match tokio::time::timeout(RUN_TIMEOUT, run).await {
             Ok(outcome) => outcome.unwrap_or_else(|| Ok(String::new())),
@@ -160,6 +164,7 @@ fn report(options: &Options, world: &World, outcome: Result<String, String>) -> 
     let (events, hash) = world.trace.digest();
     let panicked = PANICKED.load(Ordering::SeqCst).then(|| "a task panicked".to_owned());
     let violation = world.violation().or(outcome.as_ref().err().cloned()).or(panicked);
+
     let Options { seed, scenario, .. } = options;
     let simulated = world.trace.elapsed_ms() as f64 / 1000.0;
     match violation {
@@ -172,7 +177,9 @@ fn report(options: &Options, world: &World, outcome: Result<String, String>) -> 
             true
         }
         Some(reason) => {
-            world.trace.tail().iter().for_each(|line| println!("{line}"));
+            for line in world.trace.tail() {
+                println!("{line}");
+            }
             println!("{scenario} {seed}: VIOLATION {reason}, trace {hash:016x}");
             false
         }

@@ -39,6 +39,7 @@ impl Trace {
         if self.verbose {
             println!("{line}");
         }
+
         let mut state = self.state.lock();
         line.hash(&mut state.hasher);
         state.count += 1;

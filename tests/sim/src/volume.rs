@@ -62,6 +62,7 @@ impl VolumeDisks {
     /// worker has mounted the volume.
     pub fn write(&mut self, node_id: &str, bindings: &[&VolumeBinding]) -> Result<(), String> {
         self.worker(node_id).mounted = bindings.iter().map(|b| b.volume_id.clone()).collect();
+
         for VolumeBinding { name, volume_id, generation } in bindings.iter().copied() {
             let mut others = self.workers.iter().filter(|(id, _)| *id != node_id);
             if let Some((other, _)) = others.find(|(_, w)| w.mounted.contains(volume_id)) {
@@ -69,6 +70,7 @@ impl VolumeDisks {
                     "one current copy: {name} is mounted on {node_id} and {other}"
                 ));
             }
+
             let expected = self.writes.get(volume_id).copied().unwrap_or(0);
             match self.worker(node_id).copies.get_mut(&(volume_id.clone(), *generation)) {
                 Some(count) if *count == expected => *count += 1,
@@ -92,11 +94,14 @@ impl VolumeDisks {
     ) -> ReportVolumesRequest {
         let mut report = ReportVolumesRequest::default();
         for volume in self.worker(node_id).assigned.clone().values() {
-            let (volume_id, generation) = (volume.id.clone(), volume.generation);
             if volume.node_id == node_id && volume.condition() == VolumeCondition::New {
-                let volume_id = volume_id.clone();
-                report.copies.push(CopyReport { volume_id, generation, ..CopyReport::default() });
+                report.copies.push(CopyReport {
+                    volume_id: volume.id.clone(),
+                    generation: volume.generation,
+                    ..CopyReport::default()
+                });
             }
+
             let Some(operation) = volume.operation.as_ref().filter(|op| op.node_id == node_id)
             else {
                 continue;
@@ -113,9 +118,11 @@ impl VolumeDisks {
                 progress.set_stage(self.copy(volume, operation));
             }
 
-            let progress = Some(progress);
-            let operation_id = operation.id.clone();
-            report.operations.push(OperationReport { volume_id, operation_id, progress });
+            report.operations.push(OperationReport {
+                volume_id: volume.id.clone(),
+                operation_id: operation.id.clone(),
+                progress: Some(progress),
+            });
         }
         report
     }
@@ -126,9 +133,11 @@ impl VolumeDisks {
         let at_source = source.assigned.get(&volume.id).and_then(|v| v.operation.as_ref());
         let at_source = at_source.filter(|known| known.id == operation.id);
         let count = source.copies.get(&(volume.id.clone(), volume.generation)).copied();
+
         let (Some(at_source), Some(count)) = (at_source, count) else {
             return VolumeStage::Working;
         };
+
         let is_fenced = is_finalizing(at_source) && !source.mounted.contains(&volume.id);
         self.worker(&operation.node_id)
             .copies

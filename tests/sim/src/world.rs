@@ -102,6 +102,7 @@ impl World {
             observed: ObservedState::default(),
         });
         let hosts = hosts.collect();
+
         let (sender, failed_hosts) = mpsc::unbounded_channel();
         Arc::new(World {
             trace: Trace::new(verbose),
@@ -194,15 +195,19 @@ impl World {
 
     /// Returns the manager that claims leadership of the highest term.
     pub fn leader(&self) -> Option<(usize, Instance)> {
-        let instances =
-            self.running_hosts().into_iter().filter_map(|host| Some((host, self.instance(host)?)));
-        let leading = instances.filter_map(|(host, instance)| {
-            let status = instance.replica.status().filter(|status| status.is_leader)?;
-            Some((status.current_term, host, instance))
-        });
-        leading
-            .max_by_key(|(term, host, _)| (*term, *host))
-            .map(|(_, host, instance)| (host, instance))
+        let mut claims = Vec::new();
+        for host in self.running_hosts() {
+            let Some(instance) = self.instance(host) else { continue };
+            if let Some(status) = instance.replica.status()
+                && status.is_leader
+            {
+                claims.push((status.current_term, host, instance));
+            }
+        }
+
+        let (_, host, instance) =
+            claims.into_iter().max_by_key(|(term, host, _)| (*term, *host))?;
+        Some((host, instance))
     }
 
     /// Returns the replica's member entry, or `None` if it has no Raft ID yet.
@@ -217,6 +222,7 @@ impl World {
         let Host { instance: Some(instance), observed, .. } = &mut hosts[host] else { return };
         let Some(status) = instance.replica.status() else { return };
         let view = instance.replica.store().view();
+
         let restarted = observed.generation != instance.generation;
         if !restarted && observed.status == status && observed.version == view.version() {
             return;
@@ -225,10 +231,12 @@ impl World {
             *observed =
                 ObservedState { generation: instance.generation, ..ObservedState::default() };
         }
+
         self.external.lock().observe(&view);
         let first_new = refresh_log(observed, &instance.replica);
         let store_digest =
             (restarted || observed.version != view.version()).then(|| state_digest(&view));
+
         let obs = Observation {
             host,
             previous: observed,
@@ -238,16 +246,18 @@ impl World {
             store_digest,
         };
         let outcome = self.invariants.lock().check(&obs);
+
         if restarted
             || observed.status.is_leader != status.is_leader
             || observed.status.voters != status.voters
         {
-            let Observation { status, .. } = &obs;
             self.trace.record(format!("{} {status:?}", node_id(host)));
         }
+
         observed.status = status;
         observed.version = view.version();
         drop(hosts);
+
         if let Err(reason) = outcome {
             self.report_violation(reason);
         }
@@ -274,11 +284,13 @@ impl World {
 
     /// Returns the index, store version and store digest of each running host.
     pub fn store_states(&self) -> Vec<(usize, u64, u64)> {
-        let state = |host: usize| {
-            let view = self.instance(host)?.replica.store().view();
-            Some((host, view.version(), state_digest(&view)))
-        };
-        self.running_hosts().into_iter().filter_map(state).collect()
+        let mut states = Vec::new();
+        for host in self.running_hosts() {
+            let Some(instance) = self.instance(host) else { continue };
+            let view = instance.replica.store().view();
+            states.push((host, view.version(), state_digest(&view)));
+        }
+        states
     }
 }
 
@@ -295,6 +307,7 @@ fn refresh_log(observed: &mut ObservedState, replica: &Replica) -> usize {
             return old_len.saturating_sub(purged);
         }
     }
+
     observed.log = replica.entries_from(0);
     0
 }

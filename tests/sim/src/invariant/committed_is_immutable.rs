@@ -15,6 +15,7 @@ impl Invariant for CommittedIsImmutable {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
         let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
         let host_number = obs.host + 1;
+
         if obs.status.last.is_none_or(|(_, last)| last < commit_index) {
             let last = obs.status.last;
             return Err(format!(
@@ -22,9 +23,11 @@ impl Invariant for CommittedIsImmutable {
                  last log entry is {last:?}"
             ));
         }
+
         let previous_commit = obs.previous.status.committed.map_or(0, |(_, index)| index);
         let first_new = obs.new_entries.first().map_or(u64::MAX, |entry| entry.index);
         let from = first_new.min(previous_commit + 1);
+
         for entry in obs.log().iter().filter(|e| e.index >= from && e.index <= commit_index) {
             let current = (entry.term, entry.digest);
             let recorded = *self.entries.entry(entry.index).or_insert(current);

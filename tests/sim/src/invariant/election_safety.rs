@@ -33,6 +33,9 @@ impl Invariant for ElectionSafety {
     }
 
     fn observe_rpc(&mut self, rpc: &RpcSummary) -> Result<(), String> {
-        rpc.leader.map_or(Ok(()), |leader| self.record_leader(rpc.term, leader))
+        match rpc.leader {
+            Some(leader) => self.record_leader(rpc.term, leader),
+            None => Ok(()),
+        }
     }
 }

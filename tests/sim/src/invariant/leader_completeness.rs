@@ -18,6 +18,7 @@ impl Invariant for LeaderCompleteness {
         if obs.status.is_leader && self.checked_terms.insert(term) {
             self.check_leader_log(obs, term)?;
         }
+
         let Some((_, commit_index)) = obs.status.committed else { return Ok(()) };
         let previous_commit = obs.previous.status.committed.map_or(0, |(_, index)| index);
         for entry in

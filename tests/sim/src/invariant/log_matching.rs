@@ -24,6 +24,7 @@ impl Invariant for LogMatching {
                     entry.term
                 ));
             }
+
             let Some(previous) = entry.index.checked_sub(1).and_then(|index| obs.entry(index))
             else {
                 continue;

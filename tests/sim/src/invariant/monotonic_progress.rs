@@ -7,20 +7,24 @@ pub struct MonotonicProgress;
 
 impl Invariant for MonotonicProgress {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let (before, current) = (&obs.previous.status, obs.status);
+        let before = &obs.previous.status;
+        let current = obs.status;
         let host_number = obs.host + 1;
+
         if current.committed < before.committed {
             return Err(format!(
                 "monotonic commit: n{host_number} regressed from {:?} to {:?}",
                 before.committed, current.committed
             ));
         }
+
         if current.applied < before.applied {
             return Err(format!(
                 "monotonic apply: n{host_number} regressed from {:?} to {:?}",
                 before.applied, current.applied
             ));
         }
+
         if obs.view.version() < obs.previous.version {
             return Err(format!(
                 "monotonic apply: store of n{host_number} regressed from version {} to {}",

@@ -6,27 +6,43 @@ use super::{Invariant, Observation};
 
 #[derive(Default)]
 pub struct MonotonicTerm {
-    /// Last observed vote of each host: (term, candidate's Raft ID, whether the candidate is known to have won).
-    votes: BTreeMap<usize, (u64, u64, bool)>,
+    /// Last observed vote of each host.
+    votes: BTreeMap<usize, Vote>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Vote {
+    term: u64,
+    /// Raft ID of the candidate, or 0 if there is none.
+    candidate: u64,
+    /// Whether the candidate is known to have won.
+    has_won: bool,
 }
 
 impl Invariant for MonotonicTerm {
     fn check(&mut self, obs: &Observation<'_>) -> Result<(), String> {
-        let vote = (obs.status.vote_term, obs.status.voted_for, obs.status.vote_committed);
+        let vote = Vote {
+            term: obs.status.vote_term,
+            candidate: obs.status.voted_for,
+            has_won: obs.status.vote_committed,
+        };
         let before = self.votes.insert(obs.host, vote).unwrap_or_default();
         let host_number = obs.host + 1;
-        if vote.0 < before.0 {
+
+        if vote.term < before.term {
             return Err(format!(
                 "monotonic term: n{host_number} regressed from term {} to term {}",
-                before.0, vote.0
+                before.term, vote.term
             ));
         }
+
         // Following a leader elected by other replicas is not a second vote.
-        let is_following = vote.2 && !before.2;
-        if vote.0 == before.0 && before.1 != 0 && vote.1 != before.1 && !is_following {
+        let is_following = vote.has_won && !before.has_won;
+        let has_changed = before.candidate != 0 && vote.candidate != before.candidate;
+        if vote.term == before.term && has_changed && !is_following {
             return Err(format!(
                 "monotonic term: n{host_number} voted for {} and for {} in term {}",
-                before.1, vote.1, vote.0
+                before.candidate, vote.candidate, vote.term
             ));
         }
         Ok(())

@@ -13,30 +13,49 @@ pub struct NodeCapacity;
 impl StoreInvariant for NodeCapacity {
     fn check(&mut self, view: &View) -> Result<(), String> {
         for node in view.all::<Node>() {
-            let is_active =
-                |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
-            let active: Vec<&Task> = view.tasks_by_node(&node.id).filter(is_active).collect();
-            let tasks: Vec<&Task> =
-                active.iter().copied().filter(|task| !awaits_predecessor(task, &active)).collect();
-            let capacity = node.description.as_ref().and_then(|d| d.resources.as_ref());
-            let reserved = required_memory(&active);
-            if reserved > capacity.map_or(0, |r| r.memory_bytes) {
-                return Err(format!("node capacity: {} has reserved {reserved} bytes", node.id));
-            }
-            let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-            for task in tasks.iter().filter(|t| t.desired_state() <= TaskState::Complete) {
-                let count = counts.entry(&task.service_id).or_default();
-                *count += 1;
-                let placement = task.spec.as_ref().and_then(|s| s.placement.as_ref());
-                let max_replicas = placement.map_or(0, |p| p.max_replicas);
-                if max_replicas > 0 && *count > max_replicas {
-                    let (node, service) = (&node.id, &task.service_id);
-                    return Err(format!("node capacity: {node} has {count} tasks of {service}"));
-                }
-            }
+            let active: Vec<&Task> = view
+                .tasks_by_node(&node.id)
+                .filter(|task| (TaskState::Assigned..=TaskState::Running).contains(&task.state()))
+                .collect();
+            check_memory(node, &active)?;
+            check_replica_limits(node, &active)?;
         }
         Ok(())
     }
+}
+
+fn check_memory(node: &Node, active: &[&Task]) -> Result<(), String> {
+    let resources =
+        node.description.as_ref().and_then(|description| description.resources.as_ref());
+    let capacity = resources.map_or(0, |resources| resources.memory_bytes);
+
+    let reserved = required_memory(active);
+    if reserved > capacity {
+        return Err(format!("node capacity: {} has reserved {reserved} bytes", node.id));
+    }
+    Ok(())
+}
+
+fn check_replica_limits(node: &Node, active: &[&Task]) -> Result<(), String> {
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    for task in active {
+        if awaits_predecessor(task, active) || task.desired_state() > TaskState::Complete {
+            continue;
+        }
+
+        let count = counts.entry(&task.service_id).or_default();
+        *count += 1;
+
+        let placement = task.spec.as_ref().and_then(|spec| spec.placement.as_ref());
+        let max_replicas = placement.map_or(0, |placement| placement.max_replicas);
+        if max_replicas > 0 && *count > max_replicas {
+            return Err(format!(
+                "node capacity: {} has {count} tasks of {}",
+                node.id, task.service_id
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the memory that the active tasks of a node can need at the same time.
@@ -68,9 +87,10 @@ fn required_memory(tasks: &[&Task]) -> i64 {
 
 /// Returns whether the task is waiting for another task in the same slot on this node to stop.
 fn awaits_predecessor(task: &Task, node_tasks: &[&Task]) -> bool {
-    let slot = |task: &Task| (task.service_id.clone(), task.slot);
-    let mut siblings = node_tasks.iter().filter(|other| other.id != task.id);
-    task.desired_state() == TaskState::Ready && siblings.any(|other| slot(other) == slot(task))
+    task.desired_state() == TaskState::Ready
+        && node_tasks.iter().any(|other| {
+            other.id != task.id && other.service_id == task.service_id && other.slot == task.slot
+        })
 }
 
 fn reserved_memory(task: &Task) -> i64 {

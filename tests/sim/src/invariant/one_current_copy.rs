@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::{Task, TaskState, Volume};
+use swarm_api::{TaskState, Volume};
 use swarm_raft_store::View;
 
 use super::store::StoreInvariant;
@@ -19,16 +19,22 @@ impl StoreInvariant for OneCurrentCopy {
         for volume in view.all::<Volume>() {
             let current = (volume.generation, volume.node_id.clone());
             let previous = self.owners.insert(volume.id.clone(), current.clone());
-            if let Some(previous) = previous.filter(|old| *old != current && old.0 >= current.0) {
+            if let Some(previous) = previous
+                && previous != current
+                && previous.0 >= volume.generation
+            {
                 return Err(format!(
                     "one current copy: {} went from {previous:?} to {current:?}",
                     volume.id
                 ));
             }
         }
-        let has_started =
-            |task: &&Task| (TaskState::Starting..=TaskState::Running).contains(&task.state());
-        for task in view.tasks_by_desired_state(TaskState::Running).filter(has_started) {
+
+        for task in view.tasks_by_desired_state(TaskState::Running) {
+            if !(TaskState::Starting..=TaskState::Running).contains(&task.state()) {
+                continue;
+            }
+
             for binding in &task.volumes {
                 let used = (binding.generation, task.node_id.clone());
                 if self.owners.get(&binding.volume_id) != Some(&used) {

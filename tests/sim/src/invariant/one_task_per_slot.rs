@@ -28,6 +28,7 @@ impl StoreInvariant for OneTaskPerSlot {
             let node = if task.slot == 0 { task.node_id.clone() } else { String::new() };
             slots.entry((task.service_id.clone(), task.slot, node)).or_default().push(task);
         }
+
         // Skip the lookups for the common case of a single task.
         slots.retain(|_, tasks| tasks.len() > 1);
         slots.retain(|(service_id, ..), tasks| {
@@ -36,6 +37,7 @@ impl StoreInvariant for OneTaskPerSlot {
                 has_leaving_task || view.get::<Service>(service_id).is_none_or(uses_start_first);
             tasks.len() > 1 + usize::from(allows_second)
         });
+
         self.overfull.retain(|slot, _| slots.contains_key(slot));
         for (slot, tasks) in slots {
             let since = *self.overfull.entry(slot.clone()).or_insert(view.version());

@@ -19,27 +19,32 @@ pub struct PlacementFilters {
 impl StoreInvariant for PlacementFilters {
     fn check(&mut self, view: &View) -> Result<(), String> {
         self.checked_tasks.retain(|id| view.get::<Task>(id).is_some());
+
         for task in view.all::<Task>().filter(|t| t.state() >= TaskState::Assigned) {
             if task.node_id.is_empty() || !self.checked_tasks.insert(task.id.clone()) {
                 continue;
             }
+
             let Some(node) = view.get::<Node>(&task.node_id) else { continue };
             let placement = task.spec.as_ref().and_then(|s| s.placement.as_ref());
             let constraints = placement.map_or(&[][..], |p| &p.constraints);
-            let unmet = |text: &&String| Constraint::parse(text).is_ok_and(|c| !c.matches(node));
-            if let Some(text) = constraints.iter().find(unmet) {
+            let unmet = constraints.iter().find(|text| {
+                Constraint::parse(text).is_ok_and(|constraint| !constraint.matches(node))
+            });
+            if let Some(text) = unmet {
                 return Err(format!(
                     "placement filters: {} is on {} despite {text}",
                     task.id, node.id
                 ));
             }
+
             // If the node changed after the assignment, its state at that time is unknown.
             let is_node_unchanged =
                 node.version() < task.version() && task.state() == TaskState::Assigned;
             let is_active =
                 node.spec.as_ref().map(|s| s.availability()) == Some(NodeAvailability::Active);
-            if is_node_unchanged && !((is_active || is_rolled_back(view, task)) && node.is_ready())
-            {
+            let is_eligible = node.is_ready() && (is_active || is_rolled_back(view, task));
+            if is_node_unchanged && !is_eligible {
                 return Err(format!(
                     "placement filters: {} was assigned to unavailable node {}",
                     task.id, node.id

@@ -17,28 +17,33 @@ pub struct RestartNeedsCause {
 
 impl StoreInvariant for RestartNeedsCause {
     fn check(&mut self, view: &View) -> Result<(), String> {
-        let is_running = |task: &Task| task.state() == TaskState::Running;
-        for task in self
-            .running_tasks
-            .iter()
-            .filter_map(|id| view.get::<Task>(id))
-            .filter(|t| is_running(t))
-        {
-            if task.desired_state() >= TaskState::Shutdown && !self.has_cause(view, task) {
+        for id in &self.running_tasks {
+            let Some(task) = view.get::<Task>(id) else { continue };
+            let is_being_stopped =
+                task.state() == TaskState::Running && task.desired_state() >= TaskState::Shutdown;
+            if is_being_stopped && !self.has_cause(view, task) {
                 return Err(format!(
                     "restart needs cause: running task {} was shut down without a cause",
                     task.id
                 ));
             }
         }
+
         let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
         for task in view.tasks_by_desired_state(TaskState::Running).filter(|t| !t.is_terminal()) {
             let node = if task.slot == 0 { task.node_id.as_str() } else { "" };
             slots.entry((&task.service_id, task.slot, node)).or_default().push(task);
         }
+
         // In a slot with two tasks, one is expected to stop.
-        let sole_tasks = slots.into_values().filter(|tasks| tasks.len() == 1).flatten();
-        self.running_tasks = sole_tasks.filter(|t| is_running(t)).map(|t| t.id.clone()).collect();
+        self.running_tasks.clear();
+        for tasks in slots.values() {
+            if let [task] = tasks[..]
+                && task.state() == TaskState::Running
+            {
+                self.running_tasks.insert(task.id.clone());
+            }
+        }
         self.previous_version = view.version();
         Ok(())
     }
@@ -48,16 +53,17 @@ impl RestartNeedsCause {
     fn has_cause(&self, view: &View, task: &Task) -> bool {
         // A task is expected to stop when its service has been removed.
         let Some(service) = view.get::<Service>(&task.service_id) else { return true };
-        let changed_since_previous = |version: u64| version > self.previous_version;
-        let availability = |node: &Node| node.spec.as_ref().map(|s| s.availability());
-        let node_changed = view.get::<Node>(&task.node_id).is_none_or(|node| {
-            let is_available = availability(node) != Some(NodeAvailability::Drain);
-            changed_since_previous(node.version()) || !node.is_ready() || !is_available
-        });
+        let Some(node) = view.get::<Node>(&task.node_id) else { return true };
+
+        let is_drained =
+            node.spec.as_ref().is_some_and(|spec| spec.availability() == NodeAvailability::Drain);
+        let node_changed = node.version() > self.previous_version || !node.is_ready() || is_drained;
+        let service_changed =
+            service.version() > self.previous_version || service.spec_version != task.spec_version;
+
         task.desired_state() == TaskState::Remove
             || !task.eviction_reason.is_empty()
             || node_changed
-            || service.spec_version != task.spec_version
-            || changed_since_previous(service.version())
+            || service_changed
     }
 }

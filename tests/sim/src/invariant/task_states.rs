@@ -6,8 +6,12 @@ use swarm_api::Task;
 
 use super::{Invariant, Observation};
 
-/// State, desired state, node.
-type TaskSnapshot = (i32, i32, String);
+#[derive(Clone, Debug, Default)]
+struct TaskSnapshot {
+    state: i32,
+    desired_state: i32,
+    node_id: String,
+}
 
 #[derive(Default)]
 pub struct TaskStates {
@@ -20,15 +24,26 @@ impl Invariant for TaskStates {
         if obs.store_digest.is_none() {
             return Ok(());
         }
+
         let (generation, tasks) = self.tasks.entry(obs.host).or_default();
         if *generation != obs.previous.generation {
-            (*generation, *tasks) = (obs.previous.generation, BTreeMap::new());
+            *generation = obs.previous.generation;
+            tasks.clear();
         }
+
         for task in obs.view.all::<Task>() {
-            let current = (task.state() as i32, task.desired_state, task.node_id.clone());
+            let current = TaskSnapshot {
+                state: task.state() as i32,
+                desired_state: task.desired_state,
+                node_id: task.node_id.clone(),
+            };
             let before = tasks.insert(task.id.clone(), current.clone()).unwrap_or_default();
-            let moved = !before.2.is_empty() && before.2 != current.2;
-            if current.0 < before.0 || current.1 < before.1 || moved {
+
+            let has_moved = !before.node_id.is_empty() && before.node_id != current.node_id;
+            if current.state < before.state
+                || current.desired_state < before.desired_state
+                || has_moved
+            {
                 return Err(format!(
                     "task states: {} changed from {before:?} to {current:?} on n{}",
                     task.id,

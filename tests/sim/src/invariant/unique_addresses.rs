@@ -19,6 +19,7 @@ impl StoreInvariant for UniqueAddresses {
             }
             None => Ok(()),
         };
+
         for service in view.all::<Service>() {
             let Some(endpoint) = &service.endpoint else { continue };
             for vip in &endpoint.virtual_ips {
@@ -28,26 +29,33 @@ impl StoreInvariant for UniqueAddresses {
                 claim(format!("port {}/{}", port.published, port.protocol), &service.id)?;
             }
         }
+
         for node in view.all::<Node>() {
             for attachment in node.attachments.iter().filter(|a| !a.address.is_empty()) {
                 claim(format!("{} in {}", attachment.address, attachment.network_id), &node.id)?;
             }
         }
-        let is_active = |t: &&Task| (TaskState::Assigned..=TaskState::Running).contains(&t.state());
+
+        let active: Vec<&Task> = view
+            .all::<Task>()
+            .filter(|task| (TaskState::Assigned..=TaskState::Running).contains(&task.state()))
+            .collect();
+
         // A removed service keeps its virtual IPs until its last task has stopped.
-        let is_orphan = |t: &&Task| view.get::<Service>(&t.service_id).is_none();
         let mut retained_vips = BTreeSet::new();
-        for task in view.all::<Task>().filter(is_active).filter(is_orphan) {
+        for task in active.iter().filter(|task| view.get::<Service>(&task.service_id).is_none()) {
             let vips = task.endpoint.iter().flat_map(|e| &e.virtual_ips);
             retained_vips.extend(vips.map(|vip| (&vip.network_id, &vip.address, &task.service_id)));
         }
         for (network, address, service) in retained_vips {
             claim(format!("{address} in {network}"), service)?;
         }
-        for task in view.all::<Task>().filter(is_active) {
+
+        for task in active {
             for attachment in task.networks.iter().filter(|a| !a.address.is_empty()) {
                 claim(format!("{} in {}", attachment.address, attachment.network_id), &task.id)?;
             }
+
             // Host ports are bound when a task starts. A task that was only prepared never bound them, even if it has
             // since been shut down, so its predecessor in the slot may still hold them.
             if task.state() < TaskState::Starting && task.desired_state() != TaskState::Running {
@@ -55,8 +63,9 @@ impl StoreInvariant for UniqueAddresses {
             }
             let ports = task.endpoint.iter().flat_map(|e| &e.ports);
             for port in ports.filter(|p| p.mode() == PublishMode::Host && p.published != 0) {
-                let (node, number) = (&task.node_id, port.published);
-                claim(format!("port {number}/{} of {node}", port.protocol), &task.id)?;
+                let resource =
+                    format!("port {}/{} of {}", port.published, port.protocol, task.node_id);
+                claim(resource, &task.id)?;
             }
         }
         Ok(())

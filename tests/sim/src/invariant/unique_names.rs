@@ -16,6 +16,7 @@ impl Invariant for UniqueNames {
         if obs.store_digest.is_none() {
             return Ok(());
         }
+
         let result = check::<Secret>(obs.view)
             .and_then(|()| check::<Config>(obs.view))
             .and_then(|()| check::<Network>(obs.view))
@@ -27,10 +28,12 @@ impl Invariant for UniqueNames {
 fn check<T: Stored>(view: &View) -> Result<(), String> {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for object in view.all::<T>() {
-        let (name, id) = (object.name(), object.id().as_str());
+        let name = object.name();
+        let id = object.id().as_str();
         if let Some(other) = owners.insert(name, id) {
             return Err(format!("{other} and {id} are both named {name}"));
         }
+
         match view.by_name::<T>(name) {
             Some(resolved) if resolved.id().as_str() == id => {}
             resolved => {

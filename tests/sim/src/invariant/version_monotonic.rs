@@ -18,10 +18,13 @@ impl Invariant for VersionMonotonic {
         if obs.store_digest.is_none() {
             return Ok(());
         }
+
         let (generation, versions) = self.versions.entry(obs.host).or_default();
         if *generation != obs.previous.generation {
-            (*generation, *versions) = (obs.previous.generation, BTreeMap::new());
+            *generation = obs.previous.generation;
+            versions.clear();
         }
+
         check::<Secret>(obs, versions)?;
         check::<Config>(obs, versions)?;
         check::<Service>(obs, versions)?;
@@ -34,15 +37,18 @@ fn check<T: Stored>(
     versions: &mut BTreeMap<String, u64>,
 ) -> Result<(), String> {
     for object in obs.view.all::<T>() {
-        let (id, version) = (object.id().as_str(), object.version());
+        let id = object.id().as_str();
+        let version = object.version();
         let before = versions.insert(id.to_owned(), version).unwrap_or(0);
         let host_number = obs.host + 1;
+
         if version < before {
             return Err(format!(
                 "version monotonic: {id} regressed from version {before} to {version} on \
                  n{host_number}"
             ));
         }
+
         if version > obs.view.version() {
             return Err(format!(
                 "version monotonic: {id} has version {version}, ahead of store version {} on \

@@ -23,20 +23,26 @@ pub fn settings(_seed: u64) -> Settings {
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
+
     let recorder = Arc::new(Recorder::default());
     let stop = CancellationToken::new();
-    let client = |number| tokio::spawn(Client::new(&world, &recorder, number).run(stop.clone()));
-    let clients: Vec<_> = (1..=CLIENT_COUNT).map(client).collect();
+    let mut clients = Vec::new();
+    for number in 1..=CLIENT_COUNT {
+        clients.push(tokio::spawn(Client::new(&world, &recorder, number).run(stop.clone())));
+    }
+
     let leader_losses = starved::count_leader_losses(&world, RUN_DURATION).await;
     stop.cancel();
     for client in clients {
         client.await.map_err(|e| format!("client task failed: {e}"))?;
     }
+
     if leader_losses > 0 {
         return Err(format!(
             "stable leader: leadership lost {leader_losses} times while the disks were busy"
         ));
     }
+
     chaos::wait_converged(&world).await?;
     recorder.check()?;
     let (completed, unknown) = recorder.counts();

@@ -26,21 +26,26 @@ pub fn settings(seed: u64) -> Settings {
 
 pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> {
     membership::bootstrap(&world, if options.seed.is_multiple_of(3) { 5 } else { 3 }).await?;
+
     let recorder = Arc::new(Recorder::default());
-    let (stop_clients, stop_faults) = (CancellationToken::new(), CancellationToken::new());
+    let stop_clients = CancellationToken::new();
+    let stop_faults = CancellationToken::new();
     let clients = TaskTracker::new();
     for number in 1..=CLIENT_COUNT {
         clients.spawn(Client::new(&world, &recorder, number).run(stop_clients.clone()));
     }
+
     let faults = tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone()));
     sleep(Duration::from_secs(options.storm_secs)).await;
     stop_faults.cancel();
     faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
+
     let time_to_progress = heal(&world, &recorder).await?;
     stop_clients.cancel();
     clients.close();
     clients.wait().await;
     let time_to_converge = wait_converged(&world).await?;
+
     let mut reader = Client::new(&world, &recorder, CLIENT_COUNT + 2);
     for register in 0..REGISTER_COUNT {
         // The client may try non-member hosts before it finds the leader.
@@ -51,6 +56,7 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
             }
         }
     }
+
     recorder.check()?;
     let (completed, unknown) = recorder.counts();
     Ok(format!(
@@ -76,15 +82,14 @@ pub async fn wait_converged(world: &Arc<World>) -> Result<Duration, String> {
     loop {
         let raft_ids: Vec<u64> =
             membership::members(world).iter().map(|m| m.member.raft_id).collect();
-        let states: Vec<(u64, u64)> = world
-            .store_states()
-            .into_iter()
-            .filter(|(host, ..)| {
-                let id = world.instance(*host).and_then(|instance| instance.replica.raft_id());
-                id.is_some_and(|id| raft_ids.contains(&id))
-            })
-            .map(|(_, version, digest)| (version, digest))
-            .collect();
+        let mut states = Vec::new();
+        for (host, version, digest) in world.store_states() {
+            let raft_id = world.instance(host).and_then(|instance| instance.replica.raft_id());
+            if raft_id.is_some_and(|id| raft_ids.contains(&id)) {
+                states.push((version, digest));
+            }
+        }
+
         let all_equal = states.windows(2).all(|pair| pair[0] == pair[1]);
         if all_equal && !states.is_empty() {
             return Ok(start.elapsed());

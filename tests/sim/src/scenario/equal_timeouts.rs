@@ -24,22 +24,27 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
     let recorder = Arc::new(Recorder::default());
     let mut client = Client::new(&world, &recorder, 1);
+
     // Latency is high enough that candidates do not receive each other's vote requests in time.
     world.conditions().latency_ms = (30, 40);
+
     let mut slowest = Duration::ZERO;
     let mut split_votes = 0;
     for _ in 0..CRASH_COUNT {
         client.wait_for_write(WRITE_TIMEOUT).await?;
+
         let (leader, instance) = world.leader().ok_or("no leader")?;
         let term_before = instance.replica.status().map_or(0, |status| status.current_term);
         world.crash(leader);
         slowest = slowest.max(client.wait_for_write(WRITE_TIMEOUT).await?);
+
         let (_, instance) = world.leader().ok_or("no leader")?;
         let term_after = instance.replica.status().map_or(0, |status| status.current_term);
         // A successful election uses one term. Additional terms were split votes.
         split_votes += term_after.saturating_sub(term_before + 1);
         world.start(leader).await;
     }
+
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
     Ok(format!("{CRASH_COUNT} elections, {split_votes} split votes, longest failover {slowest:?}"))

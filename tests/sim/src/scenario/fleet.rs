@@ -37,7 +37,8 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
     let agent_count = AGENT_COUNT_RANGE.start
         + options.seed * 37 % (AGENT_COUNT_RANGE.end - AGENT_COUNT_RANGE.start);
     add_workers(&world, (0..agent_count).map(worker)).await?;
-    let (stop, stop_agents) = (CancellationToken::new(), CancellationToken::new());
+
+    let stop_agents = CancellationToken::new();
     let workers = TaskTracker::new();
     for number in 0..agent_count {
         let faults = AgentFaults {
@@ -47,19 +48,24 @@ pub async fn run(world: Arc<World>, options: Options) -> Result<String, String> 
         };
         workers.spawn(Agent::new(&world, &worker_id(number), faults).run(stop_agents.clone()));
     }
+
+    let stop = CancellationToken::new();
     let operator =
         tokio::spawn(operator::run(Arc::clone(&world), Workload::Constrained, stop.clone()));
     let supervisor = tokio::spawn(supervise(Arc::clone(&world)));
     let checker = tokio::spawn(check_commits(Arc::clone(&world)));
+
     world.set_faults_enabled(true);
     let fault_duration = Duration::from_secs(options.storm_secs);
     let _ = tokio::time::timeout(fault_duration, crash_repeatedly(&world)).await;
     world.start(0).await;
     world.set_faults_enabled(false);
+
     stop.cancel();
     operator.await.map_err(|e| format!("operator task failed: {e}"))?;
     let (time_to_converge, tasks) = wait_converged(&world).await?;
-    [supervisor, checker].iter().for_each(|task| task.abort());
+    supervisor.abort();
+    checker.abort();
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
@@ -76,8 +82,9 @@ fn worker(number: u64) -> Node {
     let spec = node.spec.get_or_insert_default();
     let labels = &mut spec.annotations.get_or_insert_default().labels;
     labels.insert("zone".to_owned(), (number % ZONE_COUNT).to_string());
-    labels
-        .insert("disk".to_owned(), if number.is_multiple_of(2) { "ssd" } else { "hdd" }.to_owned());
+    let disk = if number.is_multiple_of(2) { "ssd" } else { "hdd" };
+    labels.insert("disk".to_owned(), disk.to_owned());
+
     let resources =
         Resources { memory_bytes: 1 << 30, nano_cpus: 4_000_000_000, ..Default::default() };
     node.description.get_or_insert_default().resources = Some(resources);
@@ -101,6 +108,7 @@ async fn check_commits(world: Arc<World>) {
             sleep(Duration::from_millis(20)).await;
             continue;
         };
+
         let mut commits = instance.replica.store().subscribe();
         while let Some(commit) = instance.terminated.run_until_cancelled(commits.next()).await {
             if commit.is_err() {

@@ -28,15 +28,18 @@ pub fn settings(seed: u64) -> Settings {
 
 pub async fn run(world: Arc<World>) -> Result<String, String> {
     membership::bootstrap(&world, world.settings.host_count).await?;
+
     let recorder = Arc::new(Recorder::default());
     let stop = CancellationToken::new();
     let client = tokio::spawn(Client::new(&world, &recorder, 1).run(stop.clone()));
+
     let mut slowest = Duration::ZERO;
     for _ in 0..ROUNDS {
         sleep(SETTLE_TIME + world.random_millis(0..250)).await;
         report_falsely(&world).await?;
         slowest = slowest.max(kill_leader(&world).await?);
     }
+
     stop.cancel();
     client.await.map_err(|e| format!("client task failed: {e}"))?;
     chaos::wait_converged(&world).await?;
@@ -46,20 +49,25 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
 
 /// Makes the largest possible minority believe that the leader has exited. No member may change its term.
 async fn report_falsely(world: &Arc<World>) -> Result<(), String> {
-    let terms = || -> Vec<Option<u64>> {
-        let term = |host| Some(world.instance(host)?.replica.status()?.current_term);
-        (0..world.settings.host_count).map(term).collect()
-    };
-    let (before, (leader, _)) = (terms(), world.leader().ok_or("no leader")?);
+    let terms_before = current_terms(world);
+    let (leader, _) = world.leader().ok_or("no leader")?;
     let followers = (0..world.settings.host_count).filter(|host| *host != leader);
     for follower in followers.take(world.settings.host_count / 2) {
         world.report_exit(follower, leader);
     }
+
     sleep(SETTLE_TIME).await;
-    if terms() != before {
+    if current_terms(world) != terms_before {
         return Err("stable leader: a minority's report of an exit started an election".into());
     }
     Ok(())
+}
+
+/// Returns the term of each host, or `None` for a host that is not running.
+fn current_terms(world: &World) -> Vec<Option<u64>> {
+    (0..world.settings.host_count)
+        .map(|host| Some(world.instance(host)?.replica.status()?.current_term))
+        .collect()
 }
 
 /// Kills the leader, and returns the time until another manager has committed an entry.
@@ -67,6 +75,7 @@ async fn kill_leader(world: &Arc<World>) -> Result<Duration, String> {
     let (leader, _) = world.leader().ok_or("no leader")?;
     world.kill(leader);
     let killed_at = Instant::now();
+
     while !world.leader().is_some_and(|(_, new)| new.replica.watch_leadership().borrow().is_leader)
     {
         if killed_at.elapsed() > FAILOVER_TIMEOUT {
@@ -74,6 +83,7 @@ async fn kill_leader(world: &Arc<World>) -> Result<Duration, String> {
         }
         sleep(Duration::from_millis(1)).await;
     }
+
     let elapsed = killed_at.elapsed();
     world.start(leader).await;
     Ok(elapsed)

@@ -42,6 +42,7 @@ pub async fn run(
 ) -> Result<String, String> {
     membership::bootstrap(&world, 3).await?;
     add_workers(&world, WORKER_IDS.into_iter().map(worker_node)).await?;
+
     let stop = CancellationToken::new();
     let stop_faults = CancellationToken::new();
     let workers = TaskTracker::new();
@@ -49,25 +50,30 @@ pub async fn run(
     for node_id in WORKER_IDS {
         workers.spawn(Agent::new(&world, node_id, AgentFaults::default()).run(stop_agents.clone()));
     }
+
     let operator = tokio::spawn(operator::run(Arc::clone(&world), workload, stop.clone()));
     let supervisor = tokio::spawn(supervise(Arc::clone(&world)));
     let faults = match workload {
         Workload::Stateful => tokio::spawn(crash_leaders(Arc::clone(&world), stop_faults.clone())),
         _ => tokio::spawn(fault::run(Arc::clone(&world), stop_faults.clone())),
     };
+
     world.set_faults_enabled(true);
     sleep(Duration::from_secs(options.storm_secs)).await;
     world.set_faults_enabled(false);
     stop_faults.cancel();
     faults.await.map_err(|e| format!("fault injector failed: {e}"))?;
+
     let time_to_progress = chaos::heal(&world, &Arc::new(Recorder::default())).await?;
     stop.cancel();
     operator.await.map_err(|e| format!("operator task failed: {e}"))?;
     let (time_to_converge, tasks) = wait_converged(&world).await?;
+
     supervisor.abort();
     stop_agents.cancel();
     workers.close();
     workers.wait().await;
+
     chaos::wait_converged(&world).await?;
     let moved = check_volumes(&world)?;
     Ok(format!(
@@ -102,6 +108,7 @@ pub async fn add_workers(
     while world.leader().is_none_or(|(_, instance)| !instance.leader_state.borrow().is_known()) {
         sleep(Duration::from_millis(50)).await;
     }
+
     let (host, instance) = world.leader().ok_or("no leader")?;
     let nodes: Vec<Node> = nodes.into_iter().collect();
     let store = instance.replica.store();
@@ -152,15 +159,7 @@ pub async fn wait_on_leader<T>(
 ) -> Result<(Duration, T), String> {
     let start = Instant::now();
     loop {
-        let outcome = match world.leader() {
-            Some((_, instance)) => match instance.replica.read_barrier().await {
-                Ok(()) => check_controllers(&instance.controller_statuses)
-                    .and_then(|()| check(&instance.replica.store().view())),
-                Err(error) => Err(error.to_string()),
-            },
-            None => Err("no leader".to_owned()),
-        };
-        match outcome {
+        match check_on_leader(world, &check).await {
             Ok(value) => return Ok((start.elapsed(), value)),
             Err(reason) if start.elapsed() > CONVERGE_TIMEOUT => {
                 return Err(format!("progress: {CONVERGE_TIMEOUT:?} after healing: {reason}"));
@@ -168,6 +167,17 @@ pub async fn wait_on_leader<T>(
             Err(_) => sleep(Duration::from_millis(500)).await,
         }
     }
+}
+
+async fn check_on_leader<T>(
+    world: &World,
+    check: impl Fn(&View) -> Result<T, String>,
+) -> Result<T, String> {
+    let (_, instance) = world.leader().ok_or("no leader")?;
+    instance.replica.read_barrier().await.map_err(|error| error.to_string())?;
+
+    check_controllers(&instance.controller_statuses)?;
+    check(&instance.replica.store().view())
 }
 
 fn check_controllers(statuses: &Statuses) -> Result<(), String> {
@@ -195,10 +205,13 @@ fn check_services(view: &View) -> Result<usize, String> {
     let mut count = 0;
     for service in view.all::<Service>() {
         let expected = replicas(service);
-        let should_run = |task: &&Task| task.desired_state() == TaskState::Running;
-        let tasks: Vec<&Task> = view.tasks_by_service(&service.id).filter(should_run).collect();
+        let tasks: Vec<&Task> = view
+            .tasks_by_service(&service.id)
+            .filter(|task| task.desired_state() == TaskState::Running)
+            .collect();
         let running = tasks.iter().filter(|task| task.state() == TaskState::Running).count();
         let slots: BTreeSet<u64> = tasks.iter().map(|task| task.slot).collect();
+
         let is_converged = tasks.len() as u64 == expected && running == tasks.len();
         if !is_converged || slots.len() != tasks.len() {
             return Err(format!(
@@ -209,11 +222,11 @@ fn check_services(view: &View) -> Result<usize, String> {
         }
         count += running;
     }
-    let is_orphan = |task: &&Task| {
-        view.get::<Service>(&task.service_id).is_none() && task.state() <= TaskState::Running
-    };
-    match view.all::<Task>().find(is_orphan) {
-        Some(task) => Err(format!("task {} of a removed service is still running", task.id)),
-        None => Ok(count),
+
+    for task in view.all::<Task>() {
+        if view.get::<Service>(&task.service_id).is_none() && task.state() <= TaskState::Running {
+            return Err(format!("task {} of a removed service is still running", task.id));
+        }
     }
+    Ok(count)
 }

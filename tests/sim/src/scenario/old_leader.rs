@@ -22,6 +22,7 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let recorder = Arc::new(Recorder::default());
     let mut client = Client::new(&world, &recorder, 1);
     client.wait_for_write(WRITE_TIMEOUT).await?;
+
     let (old_leader, _) = world.leader().ok_or("no leader")?;
     let followers: Vec<usize> = (0..5).filter(|host| *host != old_leader).collect();
     let [bridge, a, b, isolated] = followers[..] else { return Err("expected five hosts".into()) };
@@ -31,14 +32,17 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
         conditions.partition(&[isolated], &[a, b, bridge]);
     }
     world.trace.record("old leader can reach only the bridge");
+
     let first_write_time = client.wait_for_write(WRITE_TIMEOUT).await?;
     let (leader, _) = world.leader().ok_or("no leader")?;
     if leader == old_leader {
         return Err("a leader without a quorum acknowledged a write".into());
     }
+
     // Progress must continue while the partition lasts.
     sleep(Duration::from_secs(5)).await;
     let second_write_time = client.wait_for_write(WRITE_TIMEOUT).await?;
+
     chaos::heal(&world, &recorder).await?;
     chaos::wait_converged(&world).await?;
     Ok(format!("progress after {first_write_time:?}, and again after {second_write_time:?}"))

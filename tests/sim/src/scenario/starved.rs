@@ -35,17 +35,21 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
     let recorder = Arc::new(Recorder::default());
     let stop = CancellationToken::new();
     let clients = tokio::spawn(Client::new(&world, &recorder, 1).run(stop.clone()));
+
     sleep(Duration::from_secs(2)).await;
     let healthy_failover = measure_failover(&world, FAILOVER_TIMEOUT).await?;
+
     let stop_starving = CancellationToken::new();
     let starvation = tokio::spawn(starve(Arc::clone(&world), stop_starving.clone()));
     let losses = count_leader_losses(&world, STARVATION_PERIOD).await;
     if losses > MAX_LEADER_LOSSES {
         return Err(format!("stable leader: starved managers lost leadership {losses} times"));
     }
+
     let starved_failover = measure_failover(&world, STARVED_FAILOVER_TIMEOUT).await?;
     stop_starving.cancel();
     starvation.await.map_err(|e| format!("starvation task failed: {e}"))?;
+
     stop.cancel();
     clients.await.map_err(|e| format!("client task failed: {e}"))?;
     chaos::wait_converged(&world).await?;
@@ -59,14 +63,18 @@ pub async fn run(world: Arc<World>) -> Result<String, String> {
 /// Counts leadership losses during `duration`, without crashing any host.
 pub async fn count_leader_losses(world: &World, duration: Duration) -> u32 {
     let end = Instant::now() + duration;
-    let (mut leader, mut losses) = (None, 0);
+    let mut leader = None;
+    let mut losses = 0;
+
     while Instant::now() < end && !world.aborted.is_cancelled() {
         let current = world.running_hosts().into_iter().find(|host| {
             world
                 .instance(*host)
                 .is_some_and(|instance| instance.replica.watch_leadership().borrow().is_leader)
         });
-        losses += u32::from(leader.is_some() && current != leader);
+        if leader.is_some() && current != leader {
+            losses += 1;
+        }
         leader = current;
         sleep(Duration::from_millis(20)).await;
     }
@@ -78,15 +86,18 @@ async fn measure_failover(world: &Arc<World>, timeout: Duration) -> Result<Durat
     while world.leader().is_none() {
         sleep(Duration::from_millis(10)).await;
     }
+
     let (old_leader, _) = world.leader().ok_or("no leader")?;
     world.crash(old_leader);
     let crashed_at = Instant::now();
+
     while world.leader().is_none() {
         if crashed_at.elapsed() > timeout {
             return Err(format!("progress: no new leader was elected within {timeout:?}"));
         }
         sleep(Duration::from_millis(10)).await;
     }
+
     let elapsed = crashed_at.elapsed();
     world.start(old_leader).await;
     Ok(elapsed)
@@ -101,7 +112,10 @@ async fn starve(world: Arc<World>, stop_starving: CancellationToken) {
         }
         stop_starving.run_until_cancelled(sleep(world.random_millis(50..400))).await;
     }
-    (0..world.settings.host_count).for_each(|host| world.set_cpu_delay(host, Duration::ZERO));
+
+    for host in 0..world.settings.host_count {
+        world.set_cpu_delay(host, Duration::ZERO);
+    }
 }
 
 /// Returns a delay that is usually short and occasionally long.
