@@ -35,7 +35,7 @@ use crate::raft::join::{RAFT_DIR, Remotes, new_raft_id};
 use crate::raft::not_ready::{NotReadyReason, PeerFailures};
 use crate::raft::service::PeerTransport;
 
-mod controllers;
+pub(crate) mod controllers;
 mod handover;
 mod monitoring;
 mod routes;

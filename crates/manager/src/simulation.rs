@@ -4,10 +4,27 @@
 use tonic::service::Routes;
 
 use crate::feature::{Features, Services};
+use crate::leader::state::LeaderWatch;
+use crate::leader::term::TermControllers;
+use crate::manager::controllers;
+use crate::problems::ProblemList;
 
 pub use crate::leader::state::{LeaderServices, LeaderState};
 pub use crate::leader::term::{LeadershipError, TermError, TermRunner};
 pub use crate::leader::usage::UsageService;
+pub use crate::manager::controllers::manager_controllers;
+
+/// Returns the controllers that a manager with `features` passes to its [`TermRunner`].
+pub fn term_controllers(features: &Features, leader_state: LeaderWatch) -> TermControllers {
+    let core = features.core();
+    let problems = ProblemList {
+        store: core.context.store.clone(),
+        clock: core.context.clock.clone(),
+        checks: core.problem_checks.clone(),
+        leader_state,
+    };
+    controllers::term_controllers(features.clone(), problems)
+}
 
 /// Returns the services of `features` without authorization or forwarding, for in-process calls.
 pub fn feature_routes(features: &Features) -> Routes {

@@ -13,7 +13,7 @@ use swarm_agent::images::fetch::Fetcher;
 use swarm_backup::{Backup, BackupReader, ProcessClient, RepositoryClient};
 use swarm_ca::Credentials;
 use swarm_gitops::{Gitops, Syncer};
-use swarm_ingress::Ingress;
+use swarm_ingress::{Ingress, RemoteAcmeServer};
 use swarm_manager::Manager;
 use swarm_manager::feature::{Environment, Feature};
 use swarm_notifications::{HttpSender, Notifications, WebhookSender};
@@ -29,7 +29,7 @@ use crate::membership::Membership;
 /// Returns the features, in the order in which their write checks run.
 pub fn list(env: &Environment, systems: ExternalSystems) -> Vec<Box<dyn Feature>> {
     vec![
-        Box::new(Ingress::default()),
+        Box::new(Ingress::new(Arc::new(RemoteAcmeServer))),
         Box::new(Backup::new(env, systems.backups, systems.repositories, systems.snapshot_dir)),
         Box::new(Trust::new(env, systems.verifier, Arc::new(CosignKeys), systems.scanner)),
         Box::new(Registry::new(env, systems.registries)),

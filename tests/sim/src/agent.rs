@@ -11,22 +11,26 @@ use rand::seq::SliceRandom;
 use swarm_access::managers::Managers;
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
-use swarm_api::{NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding};
+use swarm_api::{
+    HttpTraffic, NodeRole, Task, TaskState, TaskStatus, TaskStatusUpdate, VolumeBinding,
+};
 use swarm_ca::Caller;
 use swarm_control::node_volumes::NodeVolumesService;
 use swarm_dispatcher::Dispatcher;
 use swarm_manager::simulation::LeaderState;
+use swarm_raft_store::View;
 use swarm_rpc::assignments_message::Type;
 use swarm_rpc::dispatcher_server::Dispatcher as _;
 use swarm_rpc::{
-    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, SessionRequest,
-    UpdateTaskStatusRequest,
+    AssignmentsMessage, AssignmentsRequest, HeartbeatRequest, NetworksAppliedRequest,
+    SessionRequest, UpdateTaskStatusRequest,
 };
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
 
 use crate::lifecycle::CLUSTER_ID;
+use crate::node_certificate::NodeCertificate;
 use crate::world::World;
 
 /// Interval between heartbeats and task state updates.
@@ -71,6 +75,7 @@ pub struct Agent {
     faults: AgentFaults,
     tasks: BTreeMap<String, LocalTask>,
     old_reports: VecDeque<TaskStatusUpdate>,
+    certificate: NodeCertificate,
 }
 
 impl Agent {
@@ -81,6 +86,7 @@ impl Agent {
             faults,
             tasks: BTreeMap::new(),
             old_reports: VecDeque::new(),
+            certificate: NodeCertificate::default(),
         }
     }
 
@@ -130,7 +136,9 @@ impl Agent {
     async fn run_session(&mut self, dispatcher: &Dispatcher) -> Result<(), Status> {
         let session = dispatcher.session(self.request(SessionRequest::default())).await?;
         let mut session = session.into_inner();
-        let session_id = session.next().await.ok_or_else(session_closed)??.session_id;
+        let first_message = session.next().await.ok_or_else(session_closed)??;
+        let session_id = first_message.session_id.clone();
+        self.certificate.apply(first_message);
 
         let request = self.request(AssignmentsRequest { session_id: session_id.clone() });
         let mut assignments = dispatcher.assignments(request).await?.into_inner();
@@ -141,12 +149,32 @@ impl Agent {
         loop {
             tokio::select! {
                 message = assignments.next() => {
-                    self.apply_assignments(message.ok_or_else(session_closed)??);
+                    let message = message.ok_or_else(session_closed)??;
+                    self.apply_assignments(&message);
+                    self.acknowledge(dispatcher, &session_id, message.results_in).await?;
                 }
-                message = session.next() => drop(message.ok_or_else(session_closed)??),
+                message = session.next() => {
+                    self.certificate.apply(message.ok_or_else(session_closed)??);
+                }
                 () = tokio::time::sleep(TICK_INTERVAL) => self.tick(dispatcher, &session_id).await?,
             }
         }
+    }
+
+    /// Reports that the assignments up to `version` are in effect.
+    async fn acknowledge(
+        &self,
+        dispatcher: &Dispatcher,
+        session_id: &str,
+        version: u64,
+    ) -> Result<(), Status> {
+        let applied = NetworksAppliedRequest {
+            session_id: session_id.to_owned(),
+            version,
+            ..Default::default()
+        };
+        dispatcher.networks_applied(self.request(applied)).await?;
+        Ok(())
     }
 
     /// Sends a heartbeat and advances the tasks and volumes, unless a fault ends the session.
@@ -159,8 +187,12 @@ impl Agent {
             return Err(Status::unavailable("agent disconnected"));
         }
 
-        let heartbeat =
-            HeartbeatRequest { session_id: session_id.to_owned(), ..Default::default() };
+        let heartbeat = HeartbeatRequest {
+            session_id: session_id.to_owned(),
+            tls: self.certificate.report(&self.world),
+            http_traffic: self.http_traffic(),
+            ..Default::default()
+        };
         dispatcher.heartbeat(self.request(heartbeat)).await?;
 
         let roll = self.world.with_rng(|rng| rng.random_range(0..=self.faults.skipped_ticks));
@@ -171,8 +203,21 @@ impl Agent {
         Ok(())
     }
 
-    fn apply_assignments(&mut self, message: AssignmentsMessage) {
-        self.apply_volume_assignments(&message);
+    /// Returns the traffic of this node's proxy. The latest store stands in for its routing table.
+    fn http_traffic(&self) -> Vec<HttpTraffic> {
+        let instances =
+            self.world.running_hosts().into_iter().filter_map(|host| self.world.instance(host));
+        let latest =
+            instances.map(|instance| instance.replica.store().view()).max_by_key(View::version);
+        match latest {
+            Some(view) => self.world.proxies.lock().traffic(&view),
+            None => Vec::new(),
+        }
+    }
+
+    fn apply_assignments(&mut self, message: &AssignmentsMessage) {
+        self.apply_volume_assignments(message);
+        self.world.proxies.lock().apply(&self.node_id, message);
 
         if message.r#type() == Type::Complete {
             let assigned: Vec<&Task> = message

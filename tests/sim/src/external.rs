@@ -1,19 +1,26 @@
-//! Simulated systems outside the cluster: an image registry and a webhook receiver. Their calls take
-//! time, so a manager can lose leadership during one.
+//! Simulated systems outside the cluster. Their calls take time, so a manager can lose leadership
+//! during one. The image registry and the webhook receiver are here, and the others in submodules.
 
+mod acme;
+mod git;
 mod offline;
+mod registry_storage;
+mod scanner;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_api::{Notification, NotificationTarget, Platform};
+use swarm_api::{Backup, Notification, NotificationTarget, Platform};
 use swarm_control::image_query::ImageQuery;
 use swarm_notifications::{SendError, WebhookSender};
 use swarm_raft_store::View;
 use swarm_registry::{ImageRegistry, ImageRegistryError};
 
+use self::acme::AcmeOrders;
 pub use self::offline::Offline;
+pub use self::registry_storage::STORED_IMAGE;
 use crate::world::World;
 
 /// The only tag of each repository.
@@ -29,6 +36,13 @@ pub struct ExternalSystems {
     pub queued: BTreeSet<String>,
     /// The notifications that have reached the receiver, by ID.
     pub received: BTreeMap<String, Notification>,
+    pub acme: AcmeOrders,
+    /// Number of commits in the Git repository, not counting the first.
+    pub commit_count: u64,
+    /// The uploaded snapshots of the cluster, oldest first.
+    pub snapshots: Vec<Backup>,
+    /// Digests of the images that were matched against the vulnerability database.
+    pub scanned: BTreeSet<String>,
 }
 
 impl ExternalSystems {
@@ -48,13 +62,27 @@ impl ExternalSystems {
 /// A manager's connection to the [`ExternalSystems`].
 pub struct ExternalClient(pub Arc<World>);
 
-impl ExternalClient {
-    /// Delays a message, and fails if it is lost.
-    async fn transmit(&self) -> Result<(), String> {
-        tokio::time::sleep(self.0.random_millis(20..800)).await;
+#[derive(Debug, thiserror::Error)]
+#[error("connection reset")]
+struct MessageLost;
 
-        let loss_rate = self.0.external.lock().loss_rate;
-        if self.0.chance(loss_rate) { Err("connection reset".to_owned()) } else { Ok(()) }
+impl From<MessageLost> for SendError {
+    fn from(error: MessageLost) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
+impl World {
+    async fn external_delay(&self) {
+        tokio::time::sleep(self.random_millis(20..800)).await;
+    }
+
+    /// Delays a message to or from an external system, and fails if it is lost.
+    async fn transmit(&self) -> Result<(), MessageLost> {
+        self.external_delay().await;
+
+        let loss_rate = self.external.lock().loss_rate;
+        if self.chance(loss_rate) { Err(MessageLost) } else { Ok(()) }
     }
 }
 
@@ -64,7 +92,7 @@ impl ImageRegistry for ExternalClient {
         _: &'a ImageQuery,
     ) -> BoxFuture<'a, Result<Vec<String>, ImageRegistryError>> {
         Box::pin(async move {
-            self.transmit().await?;
+            self.0.transmit().await?;
             Ok(vec![TAG.to_owned()])
         })
     }
@@ -74,7 +102,7 @@ impl ImageRegistry for ExternalClient {
         _: &'a ImageQuery,
     ) -> BoxFuture<'a, Result<String, ImageRegistryError>> {
         Box::pin(async move {
-            self.transmit().await?;
+            self.0.transmit().await?;
             Ok(self.0.external.lock().digest())
         })
     }
@@ -85,7 +113,7 @@ impl ImageRegistry for ExternalClient {
     ) -> BoxFuture<'a, Result<Vec<Platform>, ImageRegistryError>> {
         // Simulated workers have no platform.
         Box::pin(async move {
-            self.transmit().await?;
+            self.0.transmit().await?;
             Ok(Vec::new())
         })
     }
@@ -98,12 +126,12 @@ impl WebhookSender for ExternalClient {
         notification: &'a Notification,
     ) -> BoxFuture<'a, Result<(), SendError>> {
         Box::pin(async move {
-            self.transmit().await.map_err(SendError::Unavailable)?;
+            self.0.transmit().await?;
 
             self.0.trace.record(format!("webhook receives {}", notification.summary()));
             self.0.external.lock().received.insert(notification.id.clone(), notification.clone());
 
-            self.transmit().await.map_err(SendError::Unavailable)
+            Ok(self.0.transmit().await?)
         })
     }
 }

@@ -7,6 +7,7 @@ use swarm_raft_store::simulation::{EntrySummary, ReplicaStatus, RpcSummary};
 use crate::host::ObservedState;
 use store::LatestVersion;
 
+mod commits_in_order;
 mod committed_is_immutable;
 mod election_safety;
 mod leader_completeness;
@@ -14,6 +15,7 @@ mod log_matching;
 mod monotonic_progress;
 mod monotonic_term;
 mod node_capacity;
+mod nodes_stay_trusted;
 mod one_current_copy;
 mod one_task_per_slot;
 mod placement_filters;
@@ -89,6 +91,8 @@ impl Default for Invariants {
             Box::<LatestVersion<unique_addresses::UniqueAddresses>>::default(),
             Box::<LatestVersion<restart_needs_cause::RestartNeedsCause>>::default(),
             Box::<LatestVersion<one_current_copy::OneCurrentCopy>>::default(),
+            Box::<LatestVersion<commits_in_order::CommitsInOrder>>::default(),
+            Box::<LatestVersion<nodes_stay_trusted::NodesStayTrusted>>::default(),
         ])
     }
 }

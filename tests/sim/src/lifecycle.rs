@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use swarm_access::managers::address_book::AddressBook;
 use swarm_ca::Root;
 use swarm_controller::Statuses;
 use swarm_manager::ClusterSeed;
-use swarm_manager::simulation::{LeaderState, TermRunner};
+use swarm_manager::simulation::{LeaderState, TermRunner, manager_controllers, term_controllers};
 use swarm_raft_store::{Replica, ReplicaConfig};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -79,6 +80,9 @@ impl World {
                 };
 
                 self.spawn_term_runner(host, &instance, leader_state_tx);
+                if self.settings.manager_controllers {
+                    self.spawn_manager_controllers(host, &instance);
+                }
                 self.watch_fatal_errors(host, &instance);
                 self.hosts.lock()[host].instance = Some(instance);
                 self.observe(host);
@@ -97,18 +101,16 @@ impl World {
         instance: &Instance,
         leader_state: watch::Sender<LeaderState>,
     ) {
-        let Some(features) = instance.features.clone() else { return };
+        let Some(features) = &instance.features else { return };
         let is_first_start = host == 0 && instance.generation == 1;
         let term_runner = TermRunner {
             replica: instance.replica.clone(),
             store: instance.replica.store(),
             clock: self.clock(host),
             local_node_id: node_id(host),
-            seed: if is_first_start { cluster_seed() } else { None },
+            seed: if is_first_start { cluster_seed(self.clock(host).now()) } else { None },
             leader_state,
-            controllers: Arc::new(move |term, controllers| {
-                features.add_leader_controllers(term, controllers);
-            }),
+            controllers: term_controllers(features, instance.leader_state.clone()),
             statuses: instance.controller_statuses.clone(),
             cancel: instance.terminated.clone(),
         };
@@ -124,6 +126,22 @@ impl World {
                 let _ = world.failed_hosts.0.send(host);
             }
         });
+    }
+
+    /// Runs the controllers that do not depend on leadership.
+    fn spawn_manager_controllers(self: &Arc<Self>, host: usize, instance: &Instance) {
+        let Some(features) = &instance.features else { return };
+        let address_book = AddressBook::open(&self.state_dir(host).join("addresses"));
+        let snapshot_dir = features::snapshot_dir(self, host);
+
+        let controllers =
+            manager_controllers(&instance.replica, features, address_book, Some(snapshot_dir));
+        tokio::spawn(controllers.run(
+            instance.replica.store(),
+            self.clock(host),
+            instance.controller_statuses.clone(),
+            instance.terminated.clone(),
+        ));
     }
 
     /// Reports a fatal replica error as a violation, unless the host has lost power.
@@ -209,9 +227,9 @@ impl World {
 }
 
 /// Returns the initial cluster state. Keys and signatures are not derived from the simulation seed.
-fn cluster_seed() -> Option<ClusterSeed> {
+fn cluster_seed(now: SystemTime) -> Option<ClusterSeed> {
     Some(ClusterSeed {
-        root: Root::generate(CLUSTER_ID, SystemTime::UNIX_EPOCH + Duration::from_secs(1)).ok()?,
+        root: Root::generate(CLUSTER_ID, now).ok()?,
         cluster_id: CLUSTER_ID.to_owned(),
         node_id: node_id(0),
         hostname: node_id(0),

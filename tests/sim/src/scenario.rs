@@ -83,8 +83,8 @@ const SCENARIOS: &[Scenario] = &[
     },
     Scenario {
         name: "features",
-        description: "the controllers of the features finish their work despite leader changes",
-        settings: managers::settings,
+        description: "every controller finishes its work despite leader changes",
+        settings: features::settings,
         run: |world, options| Box::pin(features::run(world, options)),
     },
     Scenario {
@@ -138,6 +138,13 @@ fn simulate(options: &Options) -> bool {
         return false;
     };
 
+    let files_dir = match tempfile::tempdir() {
+        Ok(dir) => dir,
+        Err(error) => {
+            println!("failed to create a temporary directory: {error}");
+            return false;
+        }
+    };
     let runtime = match SimRuntime::new(options.seed) {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -148,7 +155,7 @@ fn simulate(options: &Options) -> bool {
 
     runtime.block_on(async {
         let settings = (scenario.settings)(options.seed);
-        let world = World::new(options.seed, settings, options.verbose);
+        let world = World::new(options.seed, settings, files_dir.path(), options.verbose);
         let run = (scenario.run)(Arc::clone(&world), options.clone());
 
         let run = world.aborted.run_until_cancelled(run);

@@ -1,6 +1,8 @@
 //! Simulated hosts and network. Every event is recorded in the trace, and every observed replica state is checked
 //! against the invariants.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -8,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use swarm_controller::Statuses;
 use swarm_controller::clock::Clock;
 use swarm_raft_store::simulation::{SimulatedCpu, SimulatedDisk, state_digest};
 use swarm_raft_store::{Member, Replica, ReplicaConfig};
@@ -19,6 +22,7 @@ use crate::disk_latency::DiskLatency;
 use crate::external::ExternalSystems;
 use crate::host::{Host, Instance, ObservedState, addr, node_id};
 use crate::invariant::{Invariants, Observation};
+use crate::proxy::Proxies;
 use crate::trace::Trace;
 use crate::volume::VolumeDisks;
 
@@ -40,6 +44,9 @@ pub struct Settings {
     pub lying_disks: bool,
     /// Whether to run full managers instead of only replicas.
     pub full_managers: bool,
+    /// Whether full managers also run the controllers that do not depend on leadership. One of them
+    /// replaces `snapshot_every` with the cluster's setting.
+    pub manager_controllers: bool,
     /// Maximum wall clock offset of a host.
     pub max_clock_skew: Duration,
 }
@@ -53,6 +60,7 @@ impl Default for Settings {
             disk_latency: DiskLatency::default(),
             lying_disks: false,
             full_managers: false,
+            manager_controllers: false,
             max_clock_skew: Duration::from_secs(3600),
         }
     }
@@ -76,6 +84,12 @@ pub struct World {
     pub invariants: Mutex<Invariants>,
     pub volumes: Mutex<VolumeDisks>,
     pub external: Mutex<ExternalSystems>,
+    pub proxies: Mutex<Proxies>,
+    /// Whether each registered controller has started a job, by name. Recorded only with
+    /// [`Settings::manager_controllers`].
+    pub controller_has_run: Mutex<BTreeMap<&'static str, bool>>,
+    /// Real directory for the files outside the store, which do not suffer from power failures.
+    files_dir: PathBuf,
     violation: Mutex<Option<String>>,
     /// Whether agent and task faults are injected.
     faults_enabled: AtomicBool,
@@ -89,7 +103,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, settings: Settings, verbose: bool) -> Arc<World> {
+    pub fn new(seed: u64, settings: Settings, files_dir: &Path, verbose: bool) -> Arc<World> {
         let mut rng = StdRng::seed_from_u64(seed);
         let skew = i64::try_from(settings.max_clock_skew.as_nanos()).unwrap_or(i64::MAX);
         let hosts = (0..settings.host_count).map(|_| Host {
@@ -113,6 +127,9 @@ impl World {
             invariants: Mutex::default(),
             volumes: Mutex::default(),
             external: Mutex::default(),
+            proxies: Mutex::default(),
+            controller_has_run: Mutex::default(),
+            files_dir: files_dir.to_owned(),
             violation: Mutex::default(),
             faults_enabled: AtomicBool::new(false),
             failed_hosts: (sender, tokio::sync::Mutex::new(failed_hosts)),
@@ -152,6 +169,11 @@ impl World {
         let world = Arc::clone(self);
         let nanos = move || u64::try_from(world.now_ns(host)).unwrap_or(0);
         Clock::new(move || SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos()))
+    }
+
+    /// Returns the directory for the files of a host's manager. It may not exist yet.
+    pub fn state_dir(&self, host: usize) -> PathBuf {
+        self.files_dir.join(node_id(host))
     }
 
     /// Returns whether agent and task faults are injected.
@@ -233,6 +255,10 @@ impl World {
         }
 
         self.external.lock().observe(&view);
+        if self.settings.manager_controllers {
+            self.record_controller_runs(&instance.controller_statuses);
+        }
+
         let first_new = refresh_log(observed, &instance.replica);
         let store_digest =
             (restarted || observed.version != view.version()).then(|| state_digest(&view));
@@ -260,6 +286,13 @@ impl World {
 
         if let Err(reason) = outcome {
             self.report_violation(reason);
+        }
+    }
+
+    fn record_controller_runs(&self, statuses: &Statuses) {
+        let mut has_run = self.controller_has_run.lock();
+        for status in statuses.list() {
+            *has_run.entry(status.name).or_default() |= status.runs > 0 || status.running > 0;
         }
     }
 

@@ -34,7 +34,7 @@ fn volumes_keep_one_current_copy() {
 }
 
 #[test]
-fn features_finish_their_work_across_leader_changes() {
+fn every_controller_finishes_its_work_across_leader_changes() {
     run_passing(&["--scenario", "features", "--seeds", "3", "--storm", "35"]);
 }
 

@@ -19,6 +19,7 @@ mod plan;
 mod problems;
 mod rpc;
 mod schedule;
+mod source;
 mod sync;
 mod target;
 #[cfg(test)]
@@ -32,6 +33,7 @@ use swarm_client::Client;
 
 pub use controller::SyncController;
 pub use feature::Gitops;
+pub use source::{LoadedCommit, StackSource};
 pub use sync::Syncer;
 pub use webhook::{ViewSource, Webhooks};
 

@@ -13,13 +13,14 @@ use swarm_rpc::{
     ApplyStackRequest, ErrorReason, GetStackRequest, ReportStackSyncRequest, SyncAttempt,
     SyncOutcome,
 };
-use swarm_stack_source::{Credentials, LoadOptions, Repository, SourceError, StackHelper};
+use swarm_stack_source::{Credentials, LoadOptions, Repository, SourceError};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Code;
 
 use crate::ClientFactory;
 use crate::plan::{self, Step};
+use crate::source::StackSource;
 use crate::target::Target;
 
 /// Maximum number of stacks that build images concurrently. The helper limits polls and fetches.
@@ -84,7 +85,7 @@ pub(crate) enum Outcome {
 
 /// Resources that the syncs of all stacks share.
 pub struct Syncer {
-    helper: StackHelper,
+    source: Box<dyn StackSource>,
     clients: ClientFactory,
     admin: Client,
     builds: Semaphore,
@@ -92,8 +93,8 @@ pub struct Syncer {
 
 impl Syncer {
     /// `admin` is used only to build and push images, under the restrictions of each stack.
-    pub fn new(helper: StackHelper, clients: ClientFactory, admin: Client) -> Self {
-        Self { helper, clients, admin, builds: Semaphore::new(MAX_BUILDS) }
+    pub fn new(source: impl StackSource, clients: ClientFactory, admin: Client) -> Self {
+        Self { source: Box::new(source), clients, admin, builds: Semaphore::new(MAX_BUILDS) }
     }
 
     /// Syncs the stack. Fails if the outcome cannot be recorded.
@@ -141,7 +142,7 @@ impl Run<'_> {
     async fn execute(&mut self) -> Result<(), Failure> {
         let follow = &self.target.follow;
         let repository = self.repository()?;
-        self.attempt.commit = self.syncer.helper.resolve(&repository).await?;
+        self.attempt.commit = self.syncer.source.resolve(&repository).await?;
 
         let step = plan::next_step(follow, &self.attempt.commit);
         if step == Step::Deploy || self.needs_repair().await? {
@@ -190,7 +191,7 @@ impl Run<'_> {
     async fn deploy(&self, repository: &Repository) -> Result<(), Failure> {
         let Target { name, spec, .. } = self.target;
         let commit = &self.attempt.commit;
-        let Syncer { helper, admin, builds: build_slots, .. } = self.syncer;
+        let Syncer { source, admin, builds: build_slots, .. } = self.syncer;
 
         let options = LoadOptions {
             stack: name.clone(),
@@ -198,7 +199,7 @@ impl Run<'_> {
             profiles: spec.profiles.clone(),
             variables: spec.env.clone(),
         };
-        let (mut stack, checkout) = helper.load(repository, commit, &options).await?;
+        let (mut stack, checkout) = source.load(repository, commit, &options).await?;
 
         if !spec.grants.is_empty() {
             // An operator can forge the label that skips a build, and would get the grants for an image of its choice.
@@ -216,7 +217,7 @@ impl Run<'_> {
             pipeline.builds = Some(StackBuilds {
                 client: admin,
                 services: &stack.builds,
-                contexts: &checkout,
+                contexts: &*checkout,
                 restriction: Some(BuildRestriction { is_trusted: sign, ..restriction }),
                 sign,
             });

@@ -1,5 +1,8 @@
 //! Registers the parts of this feature with a manager.
 
+use std::sync::Arc;
+
+use swarm_acme::AcmeServer;
 use swarm_control::ControlContext;
 use swarm_control::write::WriteChecks;
 use swarm_controller::Controllers;
@@ -16,9 +19,16 @@ use crate::write_check::IngressRules;
 use crate::{metrics, route_status};
 
 /// HTTP routes, certificates and canary releases.
-#[derive(Default)]
 pub struct Ingress {
+    acme_server: Arc<dyn AcmeServer>,
     canaries: CanaryStatuses,
+}
+
+impl Ingress {
+    /// Creates the feature. Certificates are ordered through `acme_server`.
+    pub fn new(acme_server: Arc<dyn AcmeServer>) -> Self {
+        Self { acme_server, canaries: CanaryStatuses::default() }
+    }
 }
 
 impl Feature for Ingress {
@@ -51,6 +61,7 @@ impl Feature for Ingress {
             store: store.clone(),
             clock: clock.clone(),
             dispatcher: dispatcher.clone(),
+            server: self.acme_server.clone(),
         });
         controllers.add(CanaryAnalyzer::new(
             store.clone(),

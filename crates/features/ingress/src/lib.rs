@@ -16,3 +16,4 @@ mod tests;
 mod write_check;
 
 pub use feature::Ingress;
+pub use swarm_acme::RemoteAcmeServer;

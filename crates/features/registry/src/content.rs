@@ -3,7 +3,7 @@
 
 pub(crate) mod collection;
 pub mod retention;
-mod storage;
+pub(crate) mod storage;
 pub(crate) mod uses;
 
 use swarm_access::error::ApiError;
@@ -11,15 +11,16 @@ use swarm_control::context::{ControlContext, stored_cluster};
 use swarm_reference::ImageRef;
 use swarm_rpc::prelude::*;
 
-use self::storage::Storage;
+use self::storage::{Storage, connect, wait};
 
 pub async fn list(
     context: &ControlContext,
     _: ListRegistryImagesRequest,
 ) -> Result<ListRegistryImagesResponse, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context, &view)?;
-    storage.wait(storage.client().list_images(storage.request(&view))).await
+    let storage = Storage::find(context, &view)?;
+    let mut client = connect(context, storage.node)?;
+    wait(storage.node, client.list_images(storage.request(&view))).await
 }
 
 pub async fn remove(
@@ -27,19 +28,20 @@ pub async fn remove(
     request: RemoveRegistryImageRequest,
 ) -> Result<RemoveRegistryImageResponse, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context, &view)?;
+    let storage = Storage::find(context, &view)?;
+    let mut client = connect(context, storage.node)?;
     let image = parse_name(&request.image, hosts(stored_cluster(&view)?))?;
 
     let request =
         RemoveStoredImageRequest { storage: Some(storage.request(&view)), image: Some(image) };
-    storage.wait(storage.client().remove_image(request)).await
+    wait(storage.node, client.remove_image(request)).await
 }
 
 pub async fn collect_garbage(
     context: &ControlContext,
     request: CollectRegistryGarbageRequest,
 ) -> Result<CollectRegistryGarbageResponse, ApiError> {
-    let garbage = collection::run(context, request.dry_run).await?;
+    let garbage = collection::run(context, context, request.dry_run).await?;
     Ok(CollectRegistryGarbageResponse { garbage: Some(garbage) })
 }
 

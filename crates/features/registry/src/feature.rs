@@ -13,6 +13,7 @@ use swarm_rpc::registry_server::RegistryServer;
 
 use crate::auto_update::{self, ImageRegistry, ImageUpdater};
 use crate::content::collection::GarbageCollector;
+use crate::content::storage::StorageClient;
 use crate::deployment::controller::RegistryController;
 use crate::rpc::RegistryService;
 use crate::{metrics, problems};
@@ -20,6 +21,8 @@ use crate::{metrics, problems};
 /// The cluster registry, its caches, and automatic image updates.
 pub struct Registry {
     images: Arc<dyn ImageRegistry>,
+    /// `None` if scheduled collections call the node with the credentials of the manager.
+    storage: Option<Arc<dyn StorageClient>>,
     recorder: Recorder,
     node_id: String,
 }
@@ -27,7 +30,18 @@ pub struct Registry {
 impl Registry {
     /// Creates the feature. Automatic updates look for new images through `images`.
     pub fn new(env: &Environment, images: Arc<dyn ImageRegistry>) -> Self {
-        Self { images, recorder: env.audit_recorder.clone(), node_id: env.node_id.clone() }
+        Self {
+            images,
+            storage: None,
+            recorder: env.audit_recorder.clone(),
+            node_id: env.node_id.clone(),
+        }
+    }
+
+    /// Makes scheduled garbage collections use `storage` instead of calling a node.
+    #[must_use]
+    pub fn with_storage(self, storage: Arc<dyn StorageClient>) -> Self {
+        Self { storage: Some(storage), ..self }
     }
 }
 
@@ -50,6 +64,7 @@ impl Feature for Registry {
         controllers.add(RegistryController(core.context.clone()));
         controllers.add(GarbageCollector {
             context: core.context.clone(),
+            storage: self.storage.clone().unwrap_or_else(|| Arc::new(core.context.clone())),
             recorder: self.recorder.clone(),
             node_id: self.node_id.clone(),
         });

@@ -17,5 +17,6 @@ pub mod storage_service;
 mod tests;
 
 pub use auto_update::{ImageRegistry, ImageRegistryError};
+pub use content::storage::StorageClient;
 pub use feature::Registry;
 pub use image_registry::EngineRegistry;

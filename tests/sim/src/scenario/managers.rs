@@ -24,7 +24,7 @@ use crate::operator::Workload;
 use crate::world::{Settings, World};
 use crate::{fault, membership, operator};
 
-pub const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
+const WORKER_IDS: [&str; 3] = ["w1", "w2", "w3"];
 /// Maximum time for all services to converge. Allows for disconnected nodes to return, and for the five-second restart
 /// delay and update monitor period.
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(150);

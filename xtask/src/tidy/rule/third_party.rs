@@ -21,7 +21,7 @@ const RESTRICTED: &[(&str, &[&str])] = &[
     ("rustls-platform-verifier", &["swarm-http-client"]),
     ("instant-acme", &["swarm-acme"]),
     ("hickory-*", &["swarm-acme", "swarm-dns", "swarm-fuzz"]),
-    ("rcgen", &["swarm-ca", "swarm-http-client", "swarm-http-proxy", "swarm-tests"]),
+    ("rcgen", &["swarm-ca", "swarm-http-client", "swarm-http-proxy", "swarm-sim", "swarm-tests"]),
     ("ratatui", &["swarm-tui"]),
     ("clap", &["swarm-ctl", "swarm-node"]),
     ("anyhow", &["swarm-ctl", "swarm-node", "swarm-tests", "xtask"]),

@@ -9,6 +9,7 @@ pub mod dns;
 mod error;
 mod order;
 mod renewal;
+mod server;
 #[cfg(test)]
 mod test_server;
 #[cfg(test)]
@@ -19,3 +20,4 @@ pub use client::{Client, ExternalAccount, Registration};
 pub use error::AcmeError;
 pub use order::{Challenge, Order, Progress};
 pub use renewal::{RenewalId, RenewalWindow};
+pub use server::{AcmeServer, OpenOrder, RemoteAcmeServer, Reply};

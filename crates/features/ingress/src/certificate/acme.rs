@@ -1,10 +1,11 @@
 //! The recurring job of each ACME certificate: orders it when it is due, follows the server's renewal information, and deletes
 //! the DNS records of finished orders.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_acme::dns::Action;
-use swarm_acme::{AcmeError, Client};
+use swarm_acme::{AcmeError, AcmeServer};
 use swarm_api::object::Stored;
 use swarm_api::time::from_nanos;
 use swarm_api::{Certificate, Cluster, DnsChallengeRecord};
@@ -32,11 +33,13 @@ pub(crate) struct AcmeController {
     pub store: Store,
     pub clock: Clock,
     pub dispatcher: Dispatcher,
+    pub server: Arc<dyn AcmeServer>,
 }
 
 /// One run of a job.
 struct AcmeJob<'a> {
     leader: Leader<'a>,
+    server: &'a dyn AcmeServer,
 }
 
 /// The state whose change makes the job due.
@@ -71,8 +74,8 @@ impl Controller for AcmeController {
     }
 
     async fn run(&self, id: &str, _: Input) -> Result<Next, JobError> {
-        let Self { store, clock, dispatcher } = self;
-        let job = AcmeJob { leader: Leader { store, clock, dispatcher } };
+        let Self { store, clock, dispatcher, server } = self;
+        let job = AcmeJob { leader: Leader { store, clock, dispatcher }, server: &**server };
 
         let advanced = job.advance(id).await;
         let cleaned_up = job.delete_stale_records(id).await;
@@ -154,7 +157,7 @@ impl AcmeJob<'_> {
         settings: &Settings,
     ) -> Result<(), StoreError> {
         let host = certificate.host();
-        let attempt = Attempt { leader: self.leader, settings, certificate };
+        let attempt = Attempt { leader: self.leader, server: self.server, settings, certificate };
 
         match attempt.run().await {
             Ok(None) => Ok(()),
@@ -190,8 +193,9 @@ impl AcmeJob<'_> {
         };
         let Some(renewal_id) = id_of(current) else { return Ok(None) };
 
-        let client = Client::connect(&settings.account, &settings.account_key).await?;
-        let Some(window) = client.renewal_window(&renewal_id).await? else { return Ok(None) };
+        let window =
+            self.server.renewal_window(&settings.account, &settings.account_key, &renewal_id);
+        let Some(window) = window.await? else { return Ok(None) };
 
         let renew_at = schedule::time_in_window(current, window, self.leader.clock.now_nanos());
         let update = self.leader.update(&certificate.id, |stored| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swarm_acme::{AcmeError, Client, Order, Progress, RenewalId};
+use swarm_acme::{AcmeError, AcmeServer, OpenOrder, Progress, RenewalId};
 use swarm_api::time::from_nanos;
 use swarm_api::{
     AcmeOrder, Certificate, CertificateIssuer, CertificateProblem, Cluster, IssuedCertificate,
@@ -25,6 +25,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// An attempt to complete the order of a certificate.
 pub(super) struct Attempt<'a> {
     pub leader: Leader<'a>,
+    pub server: &'a dyn AcmeServer,
     pub settings: &'a Settings,
     pub certificate: &'a Certificate,
 }
@@ -32,13 +33,16 @@ pub(super) struct Attempt<'a> {
 impl Attempt<'_> {
     /// Returns the new certificate, or `None` if the settings or the routes changed in the meantime.
     pub async fn run(&self) -> Result<Option<IssuedCertificate>, AcmeError> {
-        let client = Client::connect(&self.settings.account, &self.settings.account_key).await?;
+        let Settings { account, account_key, .. } = self.settings;
 
         let stored = self.certificate.order.as_ref();
-        let stored = stored.filter(|order| order.account_url == self.settings.account.url);
+        let stored = stored.filter(|order| order.account_url == account.url);
         let (order, key_pem) = match stored {
-            Some(stored) => (client.order(&stored.url).await?, stored.key_pem.clone()),
-            None => self.place(&client).await?,
+            Some(stored) => {
+                let order = self.server.resume_order(account, account_key, &stored.url).await?;
+                (order, stored.key_pem.clone())
+            }
+            None => self.place().await?,
         };
 
         // Unlike the placement, the remaining steps can be interrupted at any point.
@@ -50,18 +54,18 @@ impl Attempt<'_> {
     }
 
     /// Places and stores an order. Returns it with the key of its certificate.
-    async fn place(&self, client: &Client) -> Result<(Order, String), AcmeError> {
+    async fn place(&self) -> Result<(Box<dyn OpenOrder>, String), AcmeError> {
+        let Settings { account, account_key, .. } = self.settings;
         let host = self.certificate.host();
         let key_pem = new_key().map_err(internal)?;
-        let replaces =
-            schedule::issued_by(self.certificate, &self.settings.account).and_then(id_of);
-        let placed = client.place_order(host, replaces.as_ref()).await?;
+        let replaces = schedule::issued_by(self.certificate, account).and_then(id_of);
+        let placed = self.server.place_order(account, account_key, host, replaces.as_ref()).await?;
         let url = placed.url().to_owned();
         tracing::info!(host, url, "placed an ACME order");
 
         let order = AcmeOrder {
             url,
-            account_url: self.settings.account.url.clone(),
+            account_url: account.url.clone(),
             created_at: Some(from_nanos(self.leader.clock.now_nanos())),
             key_pem,
             challenge: self.settings.challenge().into(),
@@ -81,7 +85,7 @@ impl Attempt<'_> {
     /// Performs the remaining steps. The order requests at most one validation and one finalization.
     async fn complete(
         &self,
-        mut order: Order,
+        mut order: Box<dyn OpenOrder>,
         key_pem: &str,
     ) -> Result<IssuedCertificate, AcmeError> {
         let host = self.certificate.host();

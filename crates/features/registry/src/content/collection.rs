@@ -1,5 +1,6 @@
 //! Garbage collection of the cluster registry, on request and on a schedule.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_access::audit::Recorder;
@@ -14,7 +15,7 @@ use swarm_raft_store::{Change, View};
 use swarm_rpc::ExpireImagesRequest;
 use swarm_rpc::audit::OUTCOME_DONE;
 
-use super::storage::Storage;
+use super::storage::{Storage, StorageClient};
 
 /// Time for deployments that resolved an image before its removal to commit, so that the sweep restores the image.
 const DEPLOYMENT_DELAY: Duration = Duration::from_secs(2);
@@ -26,22 +27,23 @@ const MAX_ERROR_LEN: usize = 500;
 /// Applies the retention rules and deletes unreferenced data. A successful collection is recorded in the cluster object.
 pub(super) async fn run(
     context: &ControlContext,
+    client: &dyn StorageClient,
     dry_run: bool,
 ) -> Result<RegistryGarbage, ApiError> {
     let view = context.view().await?;
-    let storage = Storage::connect(context, &view)?;
+    let storage = Storage::find(context, &view)?;
 
     let retention = stored_cluster(&view)?.registry_retention.as_ref();
     let rules = retention.map(|retention| retention.rules.clone()).unwrap_or_default();
     let request = ExpireImagesRequest { storage: Some(storage.request(&view)), rules, dry_run };
-    let expired = storage.wait(storage.client().expire_images(request)).await?;
+    let expired = client.expire_images(storage.node, request).await?;
     if dry_run {
         return Ok(expired);
     }
 
     tokio::time::sleep(DEPLOYMENT_DELAY).await;
     let request = storage.request(&context.view().await?);
-    let swept = storage.wait(storage.client().sweep(request)).await?;
+    let swept = client.sweep(storage.node, request).await?;
 
     let mut removed = expired.removed;
     removed.retain(|image| !swept.restored.contains(image));
@@ -105,6 +107,7 @@ pub(crate) fn last(view: &View) -> Option<&RegistryCollection> {
 /// The job that runs scheduled collections.
 pub(crate) struct GarbageCollector {
     pub context: ControlContext,
+    pub storage: Arc<dyn StorageClient>,
     pub recorder: Recorder,
     pub node_id: String,
 }
@@ -147,7 +150,7 @@ impl Controller for GarbageCollector {
             return Ok(Next::after(Duration::from_nanos(remaining.unsigned_abs())));
         }
 
-        match run(&self.context, false).await {
+        match run(&self.context, &*self.storage, false).await {
             Ok(garbage) if garbage.removed.is_empty() && garbage.deleted_blobs == 0 => {}
             Ok(garbage) => self.audit(&garbage),
             Err(failure) => record(&self.context, Err(&failure)).await?,

@@ -1,0 +1,50 @@
+//! A backup repository for the snapshots of the cluster. It reports a violation if an upload has no
+//! snapshot to read.
+
+use std::path::Path;
+
+use futures::future::BoxFuture;
+use swarm_api::time::from_nanos;
+use swarm_api::{Backup, BackupRepository};
+use swarm_backup::{AccessError, RepositoryClient};
+
+use super::ExternalClient;
+
+impl RepositoryClient for ExternalClient {
+    fn back_up<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        dir: &'a Path,
+    ) -> BoxFuture<'a, Result<Backup, AccessError>> {
+        Box::pin(async move {
+            self.0.transmit().await?;
+
+            if !dir.read_dir().is_ok_and(|mut files| files.next().is_some()) {
+                self.0.report_violation("snapshot-uploads: the directory is empty".to_owned());
+            }
+
+            let created_at = Some(from_nanos(self.0.now_ns(0)));
+            let backup = Backup {
+                id: self.0.with_rng(swarm_api::id::new_id),
+                created_at,
+                ..Backup::default()
+            };
+            self.0.external.lock().snapshots.push(backup.clone());
+            Ok(backup)
+        })
+    }
+
+    fn forget<'a>(
+        &'a self,
+        _: &'a BackupRepository,
+        keep: u32,
+    ) -> BoxFuture<'a, Result<(), AccessError>> {
+        Box::pin(async move {
+            self.0.transmit().await?;
+
+            let snapshots = &mut self.0.external.lock().snapshots;
+            snapshots.drain(..snapshots.len().saturating_sub(keep as usize));
+            Ok(())
+        })
+    }
+}
