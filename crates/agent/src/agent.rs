@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::DiskPressure;
+use swarm_api::id::IdBuf;
+use swarm_api::{DiskPressure, Node, Task};
 use swarm_ca::Credentials;
 use swarm_engine::spec::{Owner, RemoveVolumes};
 use swarm_engine::{Engine, EngineError};
@@ -37,12 +38,10 @@ use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
 use crate::tasks::status_queue::StatusQueue;
 use crate::tasks::store::TaskStore;
+use crate::tasks::task_id_of;
 use crate::tasks::worker::Worker;
 use crate::usage::{UsageFeed, UsageSampler};
 use crate::volumes::{Volumes, VolumesConfig};
-
-/// Container label that holds the task ID.
-pub(crate) use swarm_api::TASK_LABEL;
 
 /// Configuration for an [`Agent`].
 pub struct AgentConfig {
@@ -68,6 +67,13 @@ pub struct AgentConfig {
     pub host_checks: HostChecks,
 }
 
+impl AgentConfig {
+    /// Returns the ID in this node's certificate.
+    fn node_id(&self) -> IdBuf<Node> {
+        IdBuf::new(&self.credentials.identity().node_id)
+    }
+}
+
 /// Agent startup error.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
@@ -83,10 +89,10 @@ fn state_error(path: &Path) -> impl FnOnce(std::io::Error) -> AgentError + use<>
 }
 
 /// Opens the task store and returns it with the IDs of the stored tasks.
-fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<String>), AgentError> {
+fn open_task_store(dir: &Path) -> Result<(TaskStore, BTreeSet<IdBuf<Task>>), AgentError> {
     let task_store = TaskStore::open(dir).map_err(state_error(dir))?;
     let tasks = task_store.load_tasks().map_err(state_error(dir))?;
-    Ok((task_store, tasks.into_iter().map(|task| task.id).collect()))
+    Ok((task_store, tasks.iter().map(|task| task.id().to_owned()).collect()))
 }
 
 /// A running agent.
@@ -127,6 +133,7 @@ impl Agent {
             session.clone(),
         );
         let volumes_config = VolumesConfig {
+            node_id: config.node_id(),
             engine: config.engine.clone(),
             credentials: config.credentials.clone(),
             program: config.volume_program.clone(),
@@ -140,6 +147,7 @@ impl Agent {
 
         let queue = StatusQueue::new(store.clone());
         let doctor = Doctor {
+            node_id: config.node_id(),
             http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
             credentials: config.credentials.clone(),
             networks: networks.clone(),
@@ -158,7 +166,7 @@ impl Agent {
             networks: networks.clone(),
             fetcher: fetcher.clone(),
             node_info: config.node_info.clone(),
-            node_id: config.credentials.identity().node_id.clone(),
+            node_id: config.node_id(),
             assignments: assignments.clone(),
             drain: DrainWaiter::new(session.clone()),
             lease: lease.clone(),
@@ -296,7 +304,7 @@ async fn restore_networks(
 ) -> (Networks, AssignmentCache) {
     let networks = Networks::new(NetworksConfig {
         net: config.net.clone(),
-        node_id: config.credentials.identity().node_id.clone(),
+        node_id: config.node_id(),
         listen_addr: config.node_info.listen_addr.parse().ok(),
         attachments: config.attachments.attachment_set(),
         sandboxes: config.sandboxes.clone(),
@@ -360,7 +368,7 @@ impl ActorSupervisor<'_> {
 
         let node_logs = logs::NodeLogs {
             engine: config.engine.clone(),
-            node_id: config.credentials.identity().node_id.clone(),
+            node_id: config.node_id(),
             access_log_dir: config.http_proxy.log_dir.clone(),
         };
         self.spawn("log publisher", logs::run(node_logs, session.clone(), cancel.child_token()));
@@ -397,15 +405,14 @@ impl ActorSupervisor<'_> {
 /// creating or removing them.
 struct Orphans {
     containers: Vec<String>,
-    sandboxes: Vec<String>,
+    sandboxes: Vec<IdBuf<Task>>,
 }
 
 impl Orphans {
-    async fn find(engine: &Engine, networks: &Networks, task_ids: &BTreeSet<String>) -> Self {
+    async fn find(engine: &Engine, networks: &Networks, task_ids: &BTreeSet<IdBuf<Task>>) -> Self {
         let mut containers = Vec::new();
         for container in engine.list() {
-            let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-            if task_id.is_some_and(|id| !task_ids.contains(id)) {
+            if task_id_of(&container).is_some_and(|id| !task_ids.contains(id)) {
                 containers.push(container.id);
             }
         }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use swarm_api::assignment::Item;
 use swarm_api::assignment_change::Action;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{
-    ConfigAssignment, EndpointAssignment, NetworkAssignment, PeerAssignment, RegistryAuth,
-    SecretAssignment, Task, VolumeAssignment,
+    Config, EndpointAssignment, Network, NetworkAssignment, Node, PeerAssignment, RegistryAuth,
+    Secret, Service, Task, Volume, VolumeAssignment,
 };
 use swarm_http_proxy::protocol::update::ConfigItems;
 use swarm_rpc::AssignmentsMessage;
@@ -18,8 +19,12 @@ use zeroize::Zeroizing;
 /// Secret or config payload, zeroized when the last reference is dropped.
 pub type Payload = Arc<Zeroizing<Vec<u8>>>;
 
-/// Objects by ID. Values are shared between clones of the map, so updating one does not copy the rest.
-pub type ById<T> = BTreeMap<String, Arc<T>>;
+/// Values by the ID of a `K`. They are shared between clones of the map, so updating one does not
+/// copy the rest.
+pub type ById<K, V> = BTreeMap<IdBuf<K>, Arc<V>>;
+
+/// Endpoints by their key, which is not the ID of a stored object.
+pub type Endpoints = BTreeMap<String, Arc<EndpointAssignment>>;
 
 /// Error for a gap in the assignment stream. The caller must reopen the stream, which then starts with a complete message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -32,30 +37,32 @@ pub struct VersionGap {
 /// All objects assigned to this node, by ID.
 #[derive(Debug, Clone, Default)]
 pub struct Assignments {
-    /// ID of the session to which `version` refers.
-    pub session_id: String,
+    /// ID of the session to which `version` refers, or `None` if no manager sent these assignments.
+    pub session_id: Option<String>,
     /// Version of the last message applied.
     pub version: u64,
     /// Tasks to run or stop on this node.
-    pub tasks: ById<Task>,
+    pub tasks: ById<Task, Task>,
     /// Networks used by the tasks, and the ingress network.
-    pub networks: ById<NetworkAssignment>,
+    pub networks: ById<Network, NetworkAssignment>,
     /// Service endpoints on the assigned networks.
-    pub endpoints: ById<EndpointAssignment>,
+    pub endpoints: Endpoints,
     /// Other nodes in the cluster.
-    pub peers: ById<PeerAssignment>,
+    pub peers: ById<Node, PeerAssignment>,
     /// Cluster-wide secrets for encrypted networks, by epoch.
     pub tunnel_secrets: BTreeMap<u64, Payload>,
     /// Secrets used by the tasks.
-    pub secrets: BTreeMap<String, Payload>,
+    pub secrets: BTreeMap<IdBuf<Secret>, Payload>,
     /// Configs used by the tasks.
-    pub configs: BTreeMap<String, Payload>,
-    /// Registry credentials for the tasks' images, by service ID.
-    pub registry_auths: ById<RegistryAuth>,
-    /// Managed volumes that involve this node, by volume ID.
-    pub volumes: ById<VolumeAssignment>,
-    /// IDs of secrets and configs that are templates, expanded per task.
-    pub template_ids: BTreeSet<String>,
+    pub configs: BTreeMap<IdBuf<Config>, Payload>,
+    /// Registry credentials for the tasks' images.
+    pub registry_auths: ById<Service, RegistryAuth>,
+    /// Managed volumes that involve this node.
+    pub volumes: ById<Volume, VolumeAssignment>,
+    /// Secrets that are templates, expanded per task.
+    pub secret_templates: BTreeSet<IdBuf<Secret>>,
+    /// Configs that are templates, expanded per task.
+    pub config_templates: BTreeSet<IdBuf<Config>>,
     /// Configuration of the HTTP proxy, including private keys.
     pub http: ConfigItems,
 }
@@ -65,7 +72,7 @@ impl Assignments {
     pub fn apply(&mut self, message: AssignmentsMessage) -> Result<(), VersionGap> {
         match message.r#type() {
             Type::Complete => {
-                let session_id = std::mem::take(&mut self.session_id);
+                let session_id = self.session_id.take();
                 *self = Self { session_id, ..Self::default() };
             }
             Type::Incremental if message.applies_to != self.version => {
@@ -90,31 +97,31 @@ impl Assignments {
     fn insert(&mut self, item: Item) {
         match item {
             Item::Task(task) => {
-                self.tasks.insert(task.id.clone(), task.into());
+                self.tasks.insert(task.id().to_owned(), task.into());
             }
             Item::Secret(secret) => {
-                self.set_template(&secret.id, secret.is_template);
-                self.secrets.insert(secret.id, zeroizing_payload(secret.data));
+                set_template(&mut self.secret_templates, secret.id(), secret.is_template);
+                self.secrets.insert(secret.id().to_owned(), zeroizing_payload(secret.data));
             }
             Item::Config(config) => {
-                self.set_template(&config.id, config.is_template);
-                self.configs.insert(config.id, zeroizing_payload(config.data));
+                set_template(&mut self.config_templates, config.id(), config.is_template);
+                self.configs.insert(config.id().to_owned(), zeroizing_payload(config.data));
             }
             Item::Network(network) => {
-                self.networks.insert(network.id.clone(), network.into());
+                self.networks.insert(network.id().to_owned(), network.into());
             }
             Item::Endpoint(endpoint) => {
                 self.endpoints.insert(endpoint.id.clone(), endpoint.into());
             }
             Item::Peer(peer) => {
-                self.peers.insert(peer.id.clone(), peer.into());
+                self.peers.insert(peer.id().to_owned(), peer.into());
             }
             Item::RegistryAuth(entry) => {
-                let auth = entry.auth.unwrap_or_default();
-                self.registry_auths.insert(entry.service_id, auth.into());
+                let service_id = entry.service_id().to_owned();
+                self.registry_auths.insert(service_id, entry.auth.unwrap_or_default().into());
             }
             Item::Volume(volume) => {
-                self.volumes.insert(volume.volume_id().to_string(), volume.into());
+                self.volumes.insert(volume.volume_id().to_owned(), volume.into());
             }
             Item::HttpSettings(settings) => self.http.settings = Some(settings.into()),
             Item::HttpService(service) => {
@@ -136,30 +143,22 @@ impl Assignments {
         }
     }
 
-    fn set_template(&mut self, id: &str, is_template: bool) {
-        if is_template {
-            self.template_ids.insert(id.to_owned());
-        } else {
-            self.template_ids.remove(id);
-        }
-    }
-
     fn remove(&mut self, item: &Item) {
-        if let Item::Secret(SecretAssignment { id, .. })
-        | Item::Config(ConfigAssignment { id, .. }) = item
-        {
-            self.set_template(id, false);
-        }
-
         match item {
-            Item::Task(task) => drop(self.tasks.remove(&task.id)),
-            Item::Secret(secret) => drop(self.secrets.remove(&secret.id)),
-            Item::Config(config) => drop(self.configs.remove(&config.id)),
-            Item::Network(network) => drop(self.networks.remove(&network.id)),
+            Item::Task(task) => drop(self.tasks.remove(task.id())),
+            Item::Secret(secret) => {
+                self.secret_templates.remove(secret.id());
+                self.secrets.remove(secret.id());
+            }
+            Item::Config(config) => {
+                self.config_templates.remove(config.id());
+                self.configs.remove(config.id());
+            }
+            Item::Network(network) => drop(self.networks.remove(network.id())),
             Item::Endpoint(endpoint) => drop(self.endpoints.remove(&endpoint.id)),
-            Item::Peer(peer) => drop(self.peers.remove(&peer.id)),
-            Item::RegistryAuth(entry) => drop(self.registry_auths.remove(&entry.service_id)),
-            Item::Volume(volume) => drop(self.volumes.remove(volume.volume_id().as_str())),
+            Item::Peer(peer) => drop(self.peers.remove(peer.id())),
+            Item::RegistryAuth(entry) => drop(self.registry_auths.remove(entry.service_id())),
+            Item::Volume(volume) => drop(self.volumes.remove(volume.volume_id())),
             Item::HttpSettings(_) => self.http.settings = None,
             Item::HttpService(service) => drop(self.http.services.remove(&service.service_id)),
             Item::Certificate(certificate) => drop(self.http.certificates.remove(&certificate.id)),
@@ -184,17 +183,25 @@ impl Assignments {
     /// Returns the service endpoints on a network.
     pub fn endpoints_on<'a>(
         &'a self,
-        network_id: &'a str,
+        network_id: &'a Id<Network>,
     ) -> impl Iterator<Item = &'a EndpointAssignment> {
         self.endpoints
             .values()
             .map(Arc::as_ref)
-            .filter(move |endpoint| endpoint.network_id == network_id)
+            .filter(move |endpoint| endpoint.network_id() == network_id)
     }
 
     /// Returns the IDs of the networks to which `tasks` are attached.
-    pub fn network_ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a str> {
-        tasks.flat_map(|task| &task.networks).map(|network| network.network_id.as_str()).collect()
+    pub fn network_ids<'a>(tasks: impl Iterator<Item = &'a Task>) -> BTreeSet<&'a Id<Network>> {
+        tasks.flat_map(|task| &task.networks).map(|network| network.network_id()).collect()
+    }
+}
+
+fn set_template<T>(templates: &mut BTreeSet<IdBuf<T>>, id: &Id<T>, is_template: bool) {
+    if is_template {
+        templates.insert(id.to_owned());
+    } else {
+        templates.remove(id);
     }
 }
 
@@ -228,7 +235,7 @@ mod tests {
         let mut assignments = Assignments::default();
         assignments.apply(message(Type::Complete, (0, 1), &[("a", Action::Update)])).unwrap();
         assignments.apply(message(Type::Complete, (0, 5), &[("b", Action::Update)])).unwrap();
-        assert_eq!(assignments.tasks.keys().collect::<Vec<_>>(), ["b"]);
+        assert_eq!(assignments.tasks.into_keys().collect::<Vec<_>>(), [Id::new("b")]);
     }
 
     #[test]
@@ -238,7 +245,7 @@ mod tests {
         let result =
             assignments.apply(message(Type::Incremental, (2, 3), &[("a", Action::Remove)]));
         assert_eq!(result, Err(VersionGap { applies_to: 2, current: 1 }));
-        assert!(assignments.tasks.contains_key("a"));
+        assert!(assignments.tasks.contains_key(Id::new("a")));
         assignments.apply(message(Type::Incremental, (1, 2), &[("a", Action::Remove)])).unwrap();
         assert!(assignments.tasks.is_empty());
     }

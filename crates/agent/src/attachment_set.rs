@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use swarm_api::ContainerAttachment;
+use swarm_api::id::Id;
+use swarm_api::{ContainerAttachment, Network};
 use tokio::sync::watch;
 
 /// Set of container attachments on this node. Clones share the same state.
@@ -14,7 +15,11 @@ pub struct AttachmentSet {
 
 impl AttachmentSet {
     /// Returns whether any container is attached to the network.
-    pub(crate) fn uses_network(&self, network_id: &str) -> bool {
-        self.entries.borrow().iter().flatten().any(|attachment| attachment.network_id == network_id)
+    pub(crate) fn uses_network(&self, network_id: &Id<Network>) -> bool {
+        self.entries
+            .borrow()
+            .iter()
+            .flatten()
+            .any(|attachment| attachment.network_id() == network_id)
     }
 }

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_api::{ContainerAttachment, NetworkAssignment};
+use swarm_api::id::Id;
+use swarm_api::{ContainerAttachment, Network, NetworkAssignment};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -141,16 +142,16 @@ impl Attachments {
 
         let outcome = self.wait_for_network(&agent, &attachment).await;
         if outcome.is_err() {
-            self.detach(&attachment.container_id, Some(&attachment.network_id));
+            self.detach(&attachment.container_id, Some(attachment.network_id()));
         }
         outcome
     }
 
     /// Releases a container's attachment to the specified network, or to all networks if `None`.
-    pub fn detach(&self, container_id: &str, network_id: Option<&str>) {
+    pub fn detach(&self, container_id: &str, network_id: Option<&Id<Network>>) {
         let matches = |attachment: &ContainerAttachment| {
             attachment.container_id == container_id
-                && network_id.is_none_or(|id| id == attachment.network_id)
+                && network_id.is_none_or(|id| id == attachment.network_id())
         };
         let removed = self.shared.attachment_set.entries.send_if_modified(|list| {
             let Some(list) = list else { return false };
@@ -296,7 +297,7 @@ impl Attachments {
         agent: &AgentHandle,
         attachment: &ContainerAttachment,
     ) -> Result<Allocation, AttachmentError> {
-        let id = &attachment.network_id;
+        let id = attachment.network_id();
         let address = attachment.address.clone();
         let Ok(ip) = address.parse() else {
             return Err(AttachmentError::internal(format!("invalid address {address}")));

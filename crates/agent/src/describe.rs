@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use swarm_api::constraint::normalize_arch;
+use swarm_api::id::Id;
 use swarm_api::{
-    Driver, EngineDescription, GenericResource, NodeDescription, Platform, Plugin, Resources, Task,
-    feature_gate,
+    Driver, EngineDescription, GenericResource, Node, NodeDescription, Platform, Plugin, Resources,
+    Task, feature_gate,
 };
 use swarm_engine::plugin::Registry;
 use swarm_template::Context;
@@ -138,7 +139,7 @@ impl NodeInfo {
     }
 
     /// Returns the template context for expanding the spec of `task` on this node.
-    pub fn template_context(&self, task: &Task, node_id: &str) -> Context {
+    pub fn template_context(&self, task: &Task, node_id: &Id<Node>) -> Context {
         let service = task.service_annotations.clone().unwrap_or_default();
         let platform = platform();
         Context {
@@ -151,7 +152,7 @@ impl NodeInfo {
                 0 => task.node_id.clone(),
                 slot => slot.to_string(),
             },
-            node_id: node_id.to_owned(),
+            node_id: node_id.into(),
             node_hostname: self.hostname(),
             os: platform.os,
             architecture: platform.architecture,

@@ -18,8 +18,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
+use swarm_api::id::IdBuf;
 use swarm_api::time::{timestamp, unix_nanos};
-use swarm_api::{DiskPressure, ProblemReport};
+use swarm_api::{DiskPressure, Node, ProblemReport};
 use swarm_ca::Credentials;
 use swarm_problem::list::withhold_admin_details;
 use swarm_problem::node::outgoing;
@@ -59,6 +60,7 @@ pub type HostChecks = Arc<dyn Fn(Depth) -> BoxFuture<'static, Report> + Send + S
 /// Runs diagnostics on this node and its peers. Clones share the same state.
 #[derive(Clone)]
 pub struct Doctor {
+    pub(crate) node_id: IdBuf<Node>,
     pub(crate) credentials: Credentials,
     pub(crate) networks: Networks,
     pub(crate) http_proxy: HttpProxy,
@@ -88,7 +90,7 @@ impl Doctor {
         // Viewers and other nodes can read a diagnosis.
         withhold_admin_details(&mut report.problems);
         NodeDiagnosis {
-            node_id: self.credentials.identity().node_id.clone(),
+            node_id: self.node_id.to_string(),
             hostname: self.node_info.hostname(),
             clock: Some(timestamp(SystemTime::now())),
             problems: outgoing(report.problems),

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_api::Node;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Node, Task};
 use swarm_engine::ContainerState;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -49,13 +50,13 @@ impl HostShutdown {
     }
 
     /// Stops all tasks except those in `running`, which wait for [`Self::stop_task`]. No task starts afterwards.
-    pub fn begin(&self, running: BTreeSet<String>) {
+    pub fn begin(&self, running: BTreeSet<IdBuf<Task>>) {
         self.gate.begin(running);
     }
 
     /// Removes a task from load balancing and stops it. If no manager is reachable, the task cannot be drained and is left
     /// running, and the caller must stop its container.
-    pub async fn stop_task(&self, task_id: &str) {
+    pub async fn stop_task(&self, task_id: &Id<Task>) {
         if self.wait_for_managers().await {
             self.gate.release(task_id);
             self.status_queue.wait_terminated(task_id).await;
@@ -63,7 +64,7 @@ impl HostShutdown {
     }
 
     /// Waits until the managers have the final status of the task, so that they replace it without delay.
-    pub async fn wait_reported(&self, task_id: &str) {
+    pub async fn wait_reported(&self, task_id: &Id<Task>) {
         let reported = async {
             self.status_queue.wait_terminated(task_id).await;
             self.status_queue.wait_delivered(task_id).await;

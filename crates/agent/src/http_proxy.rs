@@ -61,8 +61,8 @@ struct Shared {
     wake_requests: UnixDatagram,
     traffic: Mutex<TrafficBuffer>,
     state: watch::Sender<ProxyState>,
-    /// The errors of `state` in one line.
-    error: watch::Sender<String>,
+    /// The errors of `state` in one line, if it has any.
+    error: watch::Sender<Option<String>>,
     host_shutdown: CancellationToken,
 }
 
@@ -101,8 +101,8 @@ impl HttpProxy {
         self.shared.state.subscribe()
     }
 
-    /// Subscribes to the error for the node's description, which is empty if there is none.
-    pub(crate) fn error(&self) -> watch::Receiver<String> {
+    /// Subscribes to the error for the node's description.
+    pub(crate) fn error(&self) -> watch::Receiver<Option<String>> {
         self.shared.error.subscribe()
     }
 
@@ -252,7 +252,7 @@ impl HttpProxy {
         let mut error = state.report.errors.join("; ");
         swarm_api::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
 
-        set_if_different(&self.shared.error, error);
+        set_if_different(&self.shared.error, (!error.is_empty()).then_some(error));
         set_if_different(&self.shared.state, state);
     }
 }

@@ -9,8 +9,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::StreamExt;
-use swarm_api::TASK_LABEL;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::{from_nanos, to_nanos};
+use swarm_api::{Node, Task};
 use swarm_engine::log::{LogOptions as ReadOptions, LogStream as EngineStream};
 use swarm_engine::{ContainerState, Engine};
 use swarm_rpc::log_broker_client::LogBrokerClient;
@@ -27,6 +28,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use crate::session_state::{SessionState, next_connection};
+use crate::tasks::task_id_of;
 
 /// Container label that holds the service ID.
 const SERVICE_LABEL: &str = "com.docker.swarm.service.id";
@@ -47,7 +49,7 @@ const CONTAINER_TIMEOUT: Duration = Duration::from_secs(300);
 #[derive(Clone)]
 pub struct NodeLogs {
     pub engine: Engine,
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Directory of the HTTP proxy's access log.
     pub access_log_dir: PathBuf,
 }
@@ -144,10 +146,11 @@ async fn publish(
                 sender: &sender,
             };
             let containers = logs.engine.list();
-            let readers = subscription
-                .task_ids
-                .iter()
-                .map(|task_id| publisher.send_logs(task_id, find_container(task_id, &containers)));
+            let mut readers = Vec::new();
+            for task_id in &subscription.task_ids {
+                let task_id = Id::new(task_id);
+                readers.push(publisher.send_logs(task_id, find_container(task_id, &containers)));
+            }
             futures::future::join_all(readers).await;
         }
 
@@ -165,20 +168,14 @@ async fn publish(
     response.map(drop)
 }
 
-fn find_container(task_id: &str, containers: &[ContainerState]) -> Option<ContainerState> {
-    for container in containers {
-        let label = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
-        if label.is_some_and(|id| id == task_id) {
-            return Some(container.clone());
-        }
-    }
-    None
+fn find_container(task_id: &Id<Task>, containers: &[ContainerState]) -> Option<ContainerState> {
+    containers.iter().find(|container| task_id_of(container) == Some(task_id)).cloned()
 }
 
 /// Sends the container logs of one subscription.
 struct TaskLogPublisher<'a> {
     engine: &'a Engine,
-    node_id: &'a str,
+    node_id: &'a Id<Node>,
     subscription_id: &'a str,
     options: &'a LogOptions,
     sender: &'a mpsc::Sender<PublishLogsMessage>,
@@ -187,7 +184,7 @@ struct TaskLogPublisher<'a> {
 impl TaskLogPublisher<'_> {
     /// Sends the log lines of one task, or a read error if its logs are unavailable. `container` is
     /// the task's container, if it existed when the subscription began.
-    async fn send_logs(&self, task_id: &str, mut container: Option<ContainerState>) {
+    async fn send_logs(&self, task_id: &Id<Task>, mut container: Option<ContainerState>) {
         let node_id = self.node_id;
 
         if container.is_none() && self.options.follow {
@@ -214,8 +211,8 @@ impl TaskLogPublisher<'_> {
 
         let context = LogContext {
             service_id: container.labels().get(SERVICE_LABEL).cloned().unwrap_or_default(),
-            task_id: task_id.to_owned(),
-            node_id: node_id.to_owned(),
+            task_id: task_id.into(),
+            node_id: node_id.into(),
         };
         let attributes = if self.options.details {
             container.spec().log_config.attributes.clone()
@@ -250,7 +247,7 @@ impl TaskLogPublisher<'_> {
     }
 
     /// Waits for a starting task's container. Returns `None` if the subscriber disconnects.
-    async fn wait_for_container(&self, task_id: &str) -> Option<ContainerState> {
+    async fn wait_for_container(&self, task_id: &Id<Task>) -> Option<ContainerState> {
         loop {
             if let Some(container) = find_container(task_id, &self.engine.list()) {
                 return Some(container);

@@ -23,7 +23,8 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
-use swarm_api::{DnsConfig, NetworkAssignment, TunnelKey};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{DnsConfig, Network, NetworkAssignment, Node, Task, TunnelKey};
 use swarm_overlay_net::kernel::netns::NetNs;
 use swarm_overlay_net::{
     Attachment, HostPort, NODE_LOCAL_PREFIX, NetError, NetworkTable, NodeNet, Sandbox, UsernsConfig,
@@ -52,8 +53,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// Most recently applied state, used to apply only the differences.
 #[derive(Default)]
 struct LastApplied {
-    dns_records: HashMap<String, dns::zone::NetworkRecords>,
-    tables: HashMap<String, NetworkTable>,
+    dns_records: HashMap<IdBuf<Network>, dns::zone::NetworkRecords>,
+    tables: HashMap<IdBuf<Network>, NetworkTable>,
     /// Version of the assignments and time of the last apply, unless a part of it failed.
     completed: Option<(AppliedVersion, Instant)>,
 }
@@ -75,7 +76,7 @@ pub struct Networks {
 
 struct Shared {
     net: NodeNet,
-    node_id: String,
+    node_id: IdBuf<Node>,
     listen_addr: Option<SocketAddr>,
     sandboxes: Sandboxes,
     ref_counts: NetworkRefs,
@@ -86,9 +87,9 @@ struct Shared {
     tunnel_keys: watch::Sender<Vec<TunnelKey>>,
     host_network: watch::Sender<HostNetwork>,
     /// Networks that have no table, so the data plane does not track them.
-    on_demand: Mutex<BTreeMap<String, OnDemandNetwork>>,
-    internal_network_ids: Mutex<BTreeSet<String>>,
-    ingress_network_id: Mutex<Option<String>>,
+    on_demand: Mutex<BTreeMap<IdBuf<Network>, OnDemandNetwork>>,
+    internal_network_ids: Mutex<BTreeSet<IdBuf<Network>>>,
+    ingress_network_id: Mutex<Option<IdBuf<Network>>>,
     /// Ports of the HTTP proxy, if this node runs it.
     proxy_ports: Mutex<Vec<u16>>,
     attachments: AttachmentSet,
@@ -97,15 +98,18 @@ struct Shared {
     cancel: CancellationToken,
 }
 
+/// A network and the task's address in it, or `None` if this node allocates the address.
+pub type NetworkAddress = (IdBuf<Network>, Option<Ipv4Addr>);
+
 /// Configuration of a task's network namespace.
 #[derive(Debug, Clone, Default)]
 pub struct SandboxSpec {
-    /// Network IDs with the task's address in each network, or `None` if this node allocates it.
-    pub attachments: Vec<(String, Option<Ipv4Addr>)>,
+    /// The networks to which the task is attached.
+    pub attachments: Vec<NetworkAddress>,
     /// Interface settings by network ID.
-    pub interfaces: BTreeMap<String, swarm_api::InterfaceConfig>,
+    pub interfaces: BTreeMap<IdBuf<Network>, swarm_api::InterfaceConfig>,
     /// Static IPv6 addresses by network ID.
-    pub static_ipv6: BTreeMap<String, Ipv6Addr>,
+    pub static_ipv6: BTreeMap<IdBuf<Network>, Ipv6Addr>,
     /// The container's private user namespace, which owns the sandbox.
     pub userns: Option<UsernsConfig>,
     /// The kind of address that the task needs on the `bridge` network, if any.
@@ -114,8 +118,8 @@ pub struct SandboxSpec {
     pub host_ports: Vec<HostPort>,
     /// Ports that use the PROXY protocol, as pairs of target port and published address.
     pub proxy_protocol_ports: Vec<(u16, SocketAddrV4)>,
-    /// Name of the task's stack, or empty if the task is not part of a stack.
-    pub stack: String,
+    /// Name of the task's stack, or `None` if the task is not part of a stack.
+    pub stack: Option<String>,
     pub dns: DnsConfig,
     /// Whether the sandbox was created by a previous daemon, in which case it is restored without waiting for the managers.
     pub resumed: bool,
@@ -124,7 +128,7 @@ pub struct SandboxSpec {
 /// Configuration for [`Networks`].
 pub(crate) struct NetworksConfig {
     pub net: NodeNet,
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     /// Address at which other nodes reach the cluster port, unless it is a host name.
     pub listen_addr: Option<SocketAddr>,
     pub attachments: AttachmentSet,
@@ -137,13 +141,13 @@ pub(crate) struct NetworksConfig {
 pub enum NetworksError {
     /// The last attempt to set up the network on this node failed.
     #[error("network {network}: {error}")]
-    Apply { network: String, error: Arc<ApplyError> },
+    Apply { network: IdBuf<Network>, error: Arc<ApplyError> },
     #[error(
         "network {network}: address {address} is not in any of the network's subnets on this node"
     )]
-    AddressOutsideSubnets { network: String, address: Ipv4Addr },
+    AddressOutsideSubnets { network: IdBuf<Network>, address: Ipv4Addr },
     #[error("network {network}: not assigned to this node within {NETWORK_TIMEOUT:?}")]
-    NotAssigned { network: String },
+    NotAssigned { network: IdBuf<Network> },
     /// No address could be allocated in a network that each node configures for itself.
     #[error("network {network}: {error}")]
     Instance { network: String, error: Box<SandboxError> },
@@ -194,7 +198,7 @@ impl Networks {
     /// Waits until a network and its DNS records are set up on this node and the network contains `address`.
     pub(crate) async fn wait_ready(
         &self,
-        id: &str,
+        id: &Id<Network>,
         address: Ipv4Addr,
     ) -> Result<(), NetworksError> {
         self.shared.ref_counts.wait_ready(&[(id.to_owned(), address)]).await
@@ -212,7 +216,7 @@ impl Networks {
 
     /// Opens the namespace of the ingress network, if that network is set up.
     pub(crate) fn ingress_namespace(&self, assignments: &Assignments) -> Option<NetNs> {
-        let id = &assignments.ingress()?.id;
+        let id = assignments.ingress()?.id();
         let is_up = matches!(self.shared.ref_counts.outcomes().get(id), Some(Ok(_)));
         if !is_up {
             return None;
@@ -309,10 +313,10 @@ impl Networks {
             .networks
             .values()
             .filter(|network| network.spec.as_ref().is_some_and(|spec| spec.internal))
-            .map(|network| network.id.clone())
+            .map(|network| network.id().to_owned())
             .collect();
         *self.shared.ingress_network_id.lock() =
-            assignments.ingress().map(|network| network.id.clone());
+            assignments.ingress().map(|network| network.id().to_owned());
         *self.shared.proxy_ports.lock() = assignments.proxy_ports().into_iter().flatten().collect();
 
         let mut is_complete = true;
@@ -329,7 +333,7 @@ impl Networks {
                 );
             }
 
-            self.shared.ref_counts.set_result(&network.id, outcome.map_err(Arc::new));
+            self.shared.ref_counts.set_result(network.id(), outcome.map_err(Arc::new));
         }
 
         if let Err(error) = self.shared.net.set_ingress(plan::ingress_ports(assignments)).await {
@@ -351,7 +355,7 @@ impl Networks {
         existing.extend(self.sandboxes().dns().networks().await);
         existing.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
 
-        for id in existing {
+        for id in existing.into_iter().map(IdBuf::new) {
             let is_needed =
                 assignments.networks.contains_key(&id) || self.shared.attachments.uses_network(&id);
             if is_needed || !self.shared.ref_counts.try_mark_removed(&id) {
@@ -382,18 +386,18 @@ impl Networks {
     ) -> Result<Vec<Ipv4Net>, ApplyError> {
         if let Some(on_demand) = OnDemandNetwork::parse(network)? {
             let subnets = on_demand.subnets();
-            self.shared.on_demand.lock().insert(network.id.clone(), on_demand);
+            self.shared.on_demand.lock().insert(network.id().to_owned(), on_demand);
             return Ok(subnets);
         }
 
         let table = plan::network_table(assignments, network, &self.shared.node_id)?;
-        if last_applied.tables.get(&network.id) == Some(&table) {
+        if last_applied.tables.get(network.id()) == Some(&table) {
             return Ok(table.subnets().collect());
         }
 
         // After a failure, the kernel may match neither table, so the next call must not be
         // skipped.
-        last_applied.tables.remove(&table.id);
+        last_applied.tables.remove(network.id());
         if let Err(error) = self.shared.net.apply(table.clone()).await {
             // A missing tunnel secret is not logged, because it arrives with the first assignments.
             // Tasks waiting for the network report this error.
@@ -407,17 +411,17 @@ impl Networks {
         }
 
         let subnets = table.subnets().collect();
-        last_applied.tables.insert(table.id.clone(), table);
+        last_applied.tables.insert(network.id().to_owned(), table);
         Ok(subnets)
     }
 
     /// Creates a task's network namespace, restores it after a restart, or updates its attachments.
     pub async fn ensure_sandbox(
         &self,
-        task_id: &str,
+        task_id: &Id<Task>,
         spec: SandboxSpec,
     ) -> Result<Sandbox, NetworksError> {
-        let ids: BTreeSet<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
+        let ids: BTreeSet<_> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         // Networks being detached remain referenced until the detach completes.
         self.shared.ref_counts.acquire(task_id, &ids);
         if !spec.resumed {
@@ -457,19 +461,19 @@ impl Networks {
     /// task may hold the ports until this task starts.
     pub async fn publish_ports(
         &self,
-        task_id: &str,
+        task_id: &Id<Task>,
         ports: &[HostPort],
     ) -> Result<Sandbox, NetworksError> {
         Ok(self.shared.net.publish_ports(task_id, ports).await?)
     }
 
     /// Returns the task's address on the default bridge, if any.
-    pub fn default_bridge_address(&self, task_id: &str) -> Option<IpAddr> {
+    pub fn default_bridge_address(&self, task_id: &Id<Task>) -> Option<IpAddr> {
         self.sandboxes().address(&default_network_id(), task_id).map(IpAddr::V4)
     }
 
     /// Removes a task's network namespace if it exists.
-    pub async fn remove_sandbox(&self, task_id: &str) -> Result<(), NetworksError> {
+    pub async fn remove_sandbox(&self, task_id: &Id<Task>) -> Result<(), NetworksError> {
         self.sandboxes().remove(task_id).await?;
         self.shared.ref_counts.release(task_id);
         self.shared.reapply.notify_one();
@@ -477,10 +481,10 @@ impl Networks {
     }
 
     /// Returns the IDs of the task sandboxes that currently exist in the kernel.
-    pub async fn sandbox_ids(&self) -> Vec<String> {
+    pub async fn sandbox_ids(&self) -> Vec<IdBuf<Task>> {
         let mut ids = self.shared.net.sandbox_ids().await;
         ids.retain(|id| !id.starts_with(NODE_LOCAL_PREFIX));
-        ids
+        ids.into_iter().map(IdBuf::new).collect()
     }
 }
 

@@ -9,6 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
+use swarm_api::Node;
+use swarm_api::id::{Id, IdBuf};
 use swarm_ca::Caller;
 use swarm_engine::Engine;
 use swarm_overlay_net::NetError;
@@ -31,20 +33,19 @@ use crate::images::source::ImageSource;
 pub struct PeerService {
     engine: Engine,
     images: ImageSource,
-    local_node_id: String,
     doctor: Doctor,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     path_monitor: PathMonitor,
 }
 
 impl PeerService {
-    /// Creates the service. `local_node_id` is also authorized as a caller, so that the local manager can call the service.
-    pub fn new(engine: &Engine, agent: &Agent, local_node_id: String) -> Self {
+    /// Creates the service. This node is also authorized as a caller, so that the local manager can
+    /// call the service.
+    pub fn new(engine: &Engine, agent: &Agent) -> Self {
         let images = ImageSource { images: engine.images().clone(), session: agent.session() };
         Self {
             engine: engine.clone(),
             images,
-            local_node_id,
             doctor: agent.doctor(),
             assignments: agent.assignments(),
             path_monitor: agent.path_monitor(),
@@ -52,18 +53,19 @@ impl PeerService {
     }
 
     /// Authorizes the request and returns the ID of the calling node.
-    fn authorize<T>(&self, request: &Request<T>) -> Result<String, Status> {
+    fn authorize<T>(&self, request: &Request<T>) -> Result<IdBuf<Node>, Status> {
         let Some(Caller::Node { node_id, .. }) = request.extensions().get::<Caller>() else {
             return Err(Status::unauthenticated("only cluster members may call this method"));
         };
 
+        let node_id = Id::new(node_id);
         let is_peer = self
             .assignments
             .borrow()
             .as_ref()
             .is_some_and(|latest| latest.peers.contains_key(node_id));
-        if is_peer || *node_id == self.local_node_id {
-            return Ok(node_id.clone());
+        if is_peer || node_id == self.doctor.node_id {
+            return Ok(node_id.to_owned());
         }
 
         let message = format!("node {node_id} is not a known peer of this node");
@@ -133,7 +135,7 @@ impl Peer for PeerService {
     ) -> Result<Response<ProbeNetworkResponse>, Status> {
         self.authorize(&request)?;
         let ProbeNetworkRequest { network_id, refresh } = request.into_inner();
-        match self.path_monitor.get_or_probe(&network_id, refresh).await {
+        match self.path_monitor.get_or_probe(Id::new(&network_id), refresh).await {
             Ok(result) => Ok(Response::new(ProbeNetworkResponse { probe_result: Some(result) })),
             Err(error @ NetError::UnknownNetwork(_)) => Err(Status::not_found(error.to_string())),
             Err(error) => Err(Status::internal(error.to_string())),

@@ -84,7 +84,7 @@ impl SessionConfig {
         let description = self.executor.describe().await;
         NodeDescription {
             shutting_down: self.shutting_down.is_cancelled(),
-            http_proxy_error: self.http_proxy.error().borrow().clone(),
+            http_proxy_error: self.http_proxy.error().borrow().clone().unwrap_or_default(),
             ..description
         }
     }
@@ -333,7 +333,7 @@ async fn receive_assignments(
         let request = AssignmentsRequest { session_id: session_id.to_owned() };
         let mut stream = client.assignments(request).await?.into_inner();
         let mut assignments =
-            Assignments { session_id: session_id.to_owned(), ..Assignments::default() };
+            Assignments { session_id: Some(session_id.to_owned()), ..Assignments::default() };
 
         loop {
             let message = next_message(&mut stream).await?.merge_shared_changes();

@@ -1,6 +1,7 @@
 //! Session state shared with the rest of the node: the current connection and the latest message from the managers.
 
-use swarm_api::ApiClient;
+use swarm_api::id::Id;
+use swarm_api::{ApiClient, Node};
 use swarm_rpc::SessionMessage;
 use tokio::sync::watch;
 use tonic::transport::Channel;
@@ -32,9 +33,9 @@ impl SessionState {
 
     /// Returns whether the node is a manager according to the latest session message. The node's certificate cannot be
     /// used for this, because it may predate a demotion.
-    pub fn is_manager(&self, node_id: &str) -> bool {
+    pub fn is_manager(&self, node_id: &Id<Node>) -> bool {
         let mut managers = self.message.iter().flat_map(|message| &message.managers);
-        managers.any(|manager| manager.node_id == node_id)
+        managers.any(|manager| manager.node_id == node_id.as_str())
     }
 
     fn session_id(&self) -> Option<&str> {

@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::TASK_LABEL;
+use swarm_api::Task;
+use swarm_api::id::IdBuf;
 use swarm_engine::{Engine, Phase, Sample};
 use swarm_rpc::{TaskUsage, UsageSample};
 use tokio::sync::watch;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::host::HostUsage;
+use crate::tasks::task_id_of;
 
 /// Sampling interval used until the managers specify one.
 pub const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
@@ -80,9 +82,8 @@ impl UsageSampler {
 
         let mut tasks = BTreeMap::new();
         for (container, sample) in running.iter().zip(samples) {
-            if let Some(task_id) = container.task_labels().and_then(|labels| labels.get(TASK_LABEL))
-            {
-                tasks.insert(task_id.clone(), sample);
+            if let Some(task_id) = task_id_of(container) {
+                tasks.insert(task_id.to_owned(), sample);
             }
         }
 
@@ -96,7 +97,7 @@ impl UsageSampler {
 struct Reading {
     taken_at: Instant,
     host: HostUsage,
-    tasks: BTreeMap<String, Sample>,
+    tasks: BTreeMap<IdBuf<Task>, Sample>,
 }
 
 impl Reading {
@@ -109,7 +110,7 @@ impl Reading {
         for (id, current) in &self.tasks {
             let Some(prev) = previous.tasks.get(id) else { continue };
             tasks.push(TaskUsage {
-                task_id: id.clone(),
+                task_id: id.to_string(),
                 nano_cpus: rate_per_second(nanos(current.cpu), nanos(prev.cpu), elapsed),
                 memory_bytes: current.memory,
                 rx_rate: rate_per_second(current.received_bytes, prev.received_bytes, elapsed),
@@ -152,7 +153,7 @@ mod tests {
     fn reading(taken_at: Instant, cpu_ms: u64, tasks: &[&str]) -> Reading {
         let (cpu, memory) = (Duration::from_millis(cpu_ms), 7);
         let sample = Sample { cpu, memory, received_bytes: cpu_ms * 10, sent_bytes: 0 };
-        let tasks = tasks.iter().map(|id| ((*id).to_owned(), sample)).collect();
+        let tasks = tasks.iter().map(|id| (IdBuf::new(*id), sample)).collect();
         let host = HostUsage { cpu_time: cpu * 2, disk_used: 3, ..HostUsage::default() };
         Reading { taken_at, host, tasks }
     }

@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use futures::future::BoxFuture;
 use swarm_agent::attachments::{Allocation, AttachmentError, Attachments};
+use swarm_api::id::Id;
 use swarm_api::{ContainerAttachment as ProtoAttachment, NetworkAssignment};
 use swarm_standalone::Containers;
 use swarm_standalone::cluster::{AttachError, ClusterAttachment, ClusterNetwork, ClusterNetworks};
@@ -28,7 +29,7 @@ impl ClusterNetworks for ClusterAttachments {
     }
 
     fn detach(&self, container: &str, network: Option<&str>) {
-        self.0.detach(container, network);
+        self.0.detach(container, network.map(Id::new));
     }
 
     fn rename(&self, container: &str, name: &str) {
@@ -91,17 +92,18 @@ fn to_cluster_network(allocation: &Allocation) -> Option<(ClusterNetwork, Ipv4Ad
 pub async fn handle_revocations(attachments: Attachments, containers: Containers) {
     loop {
         for (attachment, reason) in attachments.wait_revoked().await {
-            let ProtoAttachment { container_id, network_id, name, .. } = attachment;
+            let ProtoAttachment { container_id, name, .. } = &attachment;
+            let network_id = attachment.network_id();
             tracing::warn!(
                 container = %name, network = %network_id, reason,
                 "disconnecting container from cluster network"
             );
 
-            if let Err(error) = containers.force_detach(&container_id, &network_id).await {
+            if let Err(error) = containers.force_detach(container_id, network_id).await {
                 tracing::warn!(container = %name, %error,
                     "failed to disconnect container from cluster network");
                 // Release the attachment anyway; the container may already have been removed.
-                attachments.detach(&container_id, Some(&network_id));
+                attachments.detach(container_id, Some(network_id));
             }
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::stream::{self, BoxStream, StreamExt};
 use swarm_agent::host_shutdown::{self, HostShutdown};
-use swarm_api::TASK_LABEL;
+use swarm_agent::tasks::task_id_of;
 use swarm_engine::{ContainerState, Engine, Owner, Phase};
 use swarm_plugin::Plugins;
 use swarm_rpc::ShutdownProgress;
@@ -113,7 +113,7 @@ impl Shutdown {
     async fn stop_tasks(&self, agent: Option<&HostShutdown>) {
         let tasks = self.running_tasks();
         if let Some(agent) = agent {
-            agent.begin(tasks.iter().filter_map(task_id).collect());
+            agent.begin(tasks.iter().filter_map(task_id_of).map(ToOwned::to_owned).collect());
         }
 
         task_graph(&tasks).stop_in_order(|id| self.stop_task(agent, id)).await;
@@ -121,16 +121,16 @@ impl Shutdown {
         task_graph(&self.running_tasks()).stop_in_order(|id| self.stop_task(agent, id)).await;
 
         if let Some(agent) = agent {
-            let ids: Vec<String> = tasks.iter().filter_map(task_id).collect();
-            let reports: Vec<_> = ids.iter().map(|id| agent.wait_reported(id)).collect();
+            let ids = tasks.iter().filter_map(task_id_of);
+            let reports: Vec<_> = ids.map(|id| agent.wait_reported(id)).collect();
             join_all(reports).await;
         }
     }
 
     async fn stop_task(&self, agent: Option<&HostShutdown>, container_id: String) {
         let Ok(container) = self.engine.inspect(&container_id) else { return };
-        if let (Some(agent), Some(task_id)) = (agent, task_id(&container)) {
-            agent.stop_task(&task_id).await;
+        if let (Some(agent), Some(task_id)) = (agent, task_id_of(&container)) {
+            agent.stop_task(task_id).await;
         }
 
         // Has no effect if the agent has stopped the container.
@@ -173,10 +173,6 @@ async fn leave_service(member: &Member) -> HostShutdown {
     let agent = member.agent().host_shutdown();
     agent.announce().await;
     agent
-}
-
-fn task_id(container: &ContainerState) -> Option<String> {
-    container.task_labels()?.get(TASK_LABEL).cloned()
 }
 
 fn task_graph(tasks: &[ContainerState]) -> DependencyGraph {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Task};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Backend, EndpointAssignment, Network, NetworkAssignment, Node, Task};
 use swarm_dns::stub::RESOLVER_ADDR;
 use swarm_overlay_net::find_unreachable;
 use swarm_problem::{Kind, Object, Report, Severity};
@@ -73,14 +74,15 @@ pub(super) async fn check(
     networks: &Networks,
     monitor: &PathMonitor,
     assignments: &Assignments,
+    local_id: &Id<Node>,
 ) -> Report {
-    let local_tasks: BTreeSet<String> = networks.sandbox_ids().await.into_iter().collect();
+    let local_tasks: BTreeSet<IdBuf<Task>> = networks.sandbox_ids().await.into_iter().collect();
 
     let mut report = Report::default();
     let mut checked_networks = BTreeSet::new();
     let mut task_checks: Vec<(Arc<Task>, PlannedChecks)> = Vec::new();
-    for task in assignments.tasks.values().filter(|task| local_tasks.contains(&task.id)) {
-        let checks = plan_checks(assignments, monitor, task, &mut checked_networks);
+    for task in assignments.tasks.values().filter(|task| local_tasks.contains(task.id())) {
+        let checks = plan_checks(assignments, monitor, task, local_id, &mut checked_networks);
         for _ in &checks.names {
             report.count("names");
         }
@@ -93,7 +95,7 @@ pub(super) async fn check(
     let probes = task_checks.into_iter().map(|(task, checks)| {
         let networks = networks.clone();
         async move {
-            let failures = networks.run_in_sandbox(&task.id, move || checks.run()).await;
+            let failures = networks.run_in_sandbox(task.id(), move || checks.run()).await;
             (task, failures)
         }
     });
@@ -117,27 +119,28 @@ fn plan_checks(
     assignments: &Assignments,
     monitor: &PathMonitor,
     task: &Task,
-    checked_networks: &mut BTreeSet<String>,
+    local_id: &Id<Node>,
+    checked_networks: &mut BTreeSet<IdBuf<Network>>,
 ) -> PlannedChecks {
     let mut checks = PlannedChecks::default();
 
     for attachment in &task.networks {
-        let Some(network) = assignments.networks.get(&attachment.network_id) else { continue };
+        let Some(network) = assignments.networks.get(attachment.network_id()) else { continue };
         if network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             continue;
         }
 
-        let is_first_in_network = checked_networks.insert(network.id.clone());
+        let is_first_in_network = checked_networks.insert(network.id().to_owned());
         if !is_first_in_network {
-            for endpoint in assignments.endpoints_on(&network.id) {
-                if endpoint.service_id == task.service_id {
+            for endpoint in assignments.endpoints_on(network.id()) {
+                if endpoint.service_id() == task.service_id() {
                     checks.names.extend(expected_record(network, endpoint));
                 }
             }
             continue;
         }
 
-        for endpoint in assignments.endpoints_on(&network.id) {
+        for endpoint in assignments.endpoints_on(network.id()) {
             checks.names.extend(expected_record(network, endpoint));
             if ready_backends(endpoint).next().is_some() {
                 checks.addresses.extend(endpoint.virtual_ip.parse::<Ipv4Addr>().ok());
@@ -145,12 +148,12 @@ fn plan_checks(
         }
 
         // A broken path is already reported, so the tasks behind it are skipped.
-        let unreachable = monitor.unreachable_nodes(&network.id);
+        let unreachable = monitor.unreachable_nodes(network.id());
         let backends = assignments
-            .endpoints_on(&network.id)
+            .endpoints_on(network.id())
             .flat_map(ready_backends)
-            .filter(|backend| !unreachable.contains(&backend.node_id));
-        checks.addresses.extend(select_addresses(backends, &task.node_id));
+            .filter(|backend| !unreachable.contains(backend.node_id()));
+        checks.addresses.extend(select_addresses(backends, local_id));
     }
 
     checks
@@ -195,12 +198,12 @@ fn expected_record(
 /// a different sample, which is the same in every run, so that a repeated check finds the same fault.
 fn select_addresses<'a>(
     backends: impl Iterator<Item = &'a Backend>,
-    local_id: &str,
+    local_id: &Id<Node>,
 ) -> Vec<Ipv4Addr> {
-    let mut by_node: BTreeMap<&str, Vec<Ipv4Addr>> = BTreeMap::new();
+    let mut by_node: BTreeMap<&Id<Node>, Vec<Ipv4Addr>> = BTreeMap::new();
     for backend in backends {
         let address = backend.address.parse::<Ipv4Addr>().ok();
-        by_node.entry(&backend.node_id).or_default().extend(address);
+        by_node.entry(backend.node_id()).or_default().extend(address);
     }
 
     let mut selected = by_node.remove(local_id).unwrap_or_default();
@@ -267,8 +270,8 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
     // Group by network and node, because packet loss between two nodes affects every task on the remote node.
     let mut unreachable: BTreeMap<&str, TasksByNode<'_>> = BTreeMap::new();
     for endpoint in assignments.endpoints.values() {
-        let Some(network) = assignments.networks.get(&endpoint.network_id) else { continue };
-        if !task.networks.iter().any(|attachment| attachment.network_id == network.id) {
+        let Some(network) = assignments.networks.get(endpoint.network_id()) else { continue };
+        if !task.networks.iter().any(|attachment| attachment.network_id() == network.id()) {
             continue;
         }
 
@@ -288,7 +291,7 @@ fn add_problems(assignments: &Assignments, task: &Task, failures: Failures, repo
             if !failures.is_unreachable(&backend.address) {
                 continue;
             }
-            let peer = assignments.peers.get(&backend.node_id);
+            let peer = assignments.peers.get(backend.node_id());
             let hostname = peer.map_or("this node", |peer| &peer.hostname);
             let nodes = unreachable.entry(&network.name).or_default();
             nodes.entry(hostname).or_default().push(&backend.task_name);
@@ -347,14 +350,14 @@ mod tests {
 
     #[test]
     fn checks_every_task_of_a_small_network() {
-        assert_eq!(select_addresses(backends(5, 20).iter(), "n0").len(), 100);
+        assert_eq!(select_addresses(backends(5, 20).iter(), Id::new("n0")).len(), 100);
     }
 
     #[test]
     fn samples_of_all_nodes_cover_a_large_network() {
         let (backends, mut checked_remotely) = (backends(50, 10), BTreeSet::new());
         for node in 0..50 {
-            let selected = select_addresses(backends.iter(), &format!("n{node}"));
+            let selected = select_addresses(backends.iter(), Id::new(&format!("n{node}")));
             let (local, remote): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
                 selected.into_iter().partition(|address| address.octets()[2] == node);
             assert_eq!((local.len(), remote.len()), (10, 49 * 3));

@@ -67,13 +67,15 @@ fn check_delivery(
         if assignments.tasks.contains_key(id) {
             let cause = format!("the managers rejected the latest status: {reason}");
             let remedy = "remove or redeploy the service";
-            report.add(&TASK_STATUS_REJECTED, Object::named("task", id), cause, remedy);
+            report.add(&TASK_STATUS_REJECTED, Object::named("task", id.as_str()), cause, remedy);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::IdBuf;
+
     use super::*;
 
     #[test]
@@ -81,14 +83,14 @@ mod tests {
         let start = Instant::now();
         let mut delivery =
             DeliveryProblems { failing: Some((start, "no".into())), ..Default::default() };
-        delivery.rejected.insert("t1".into(), "too large".into());
+        delivery.rejected.insert(IdBuf::new("t1"), "too large".into());
         let mut assignments = Assignments::default();
         let mut report = Report::default();
 
         check_delivery(&delivery, &assignments, start + STATUS_FAILURE_THRESHOLD, &mut report);
         assert!(report.problems.is_empty());
 
-        assignments.tasks.insert("t1".into(), Default::default());
+        assignments.tasks.insert(IdBuf::new("t1"), Default::default());
         check_delivery(&delivery, &assignments, start + Duration::from_secs(40), &mut report);
         assert!(report.problems[0].cause.ends_with("for 40 s: no"));
         assert_eq!(report.problems[1].subject(), "task t1");

@@ -52,7 +52,10 @@ impl Probe<Doctor> for Connectivity {
 
             // The paths come first, because the tasks behind a broken path are not checked.
             report.merge(paths::check(&node.path_monitor, &assignments).await);
-            report.merge(containers::check(&node.networks, &node.path_monitor, &assignments).await);
+            let local_id = &node.node_id;
+            report.merge(
+                containers::check(&node.networks, &node.path_monitor, &assignments, local_id).await,
+            );
             report
         })
     }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::{timestamp, to_proto};
-use swarm_api::{NetworkProbeResult, NetworkSpec, PeerPath, TunnelState};
+use swarm_api::{Network, NetworkProbeResult, NetworkSpec, Node, PeerPath, TunnelState};
 use swarm_overlay_net::{NetError, NodeNet, PathReport, ProbeReport, TunnelStatus};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -27,8 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Delay before the first probe, so that nodes started together have time to connect.
 const INITIAL_DELAY: Duration = Duration::from_secs(20);
 
-/// Node IDs by network ID.
-type NodesByNetwork = BTreeMap<String, BTreeSet<String>>;
+type NodesByNetwork = BTreeMap<IdBuf<Network>, BTreeSet<IdBuf<Node>>>;
 
 /// Monitors the data paths of this node's networks. Clones share the results.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct PathMonitor {
     net: NodeNet,
     assignments: watch::Receiver<Option<Arc<Assignments>>>,
     /// Latest probe result by network ID.
-    results: Arc<Mutex<BTreeMap<String, NetworkProbeResult>>>,
+    results: Arc<Mutex<BTreeMap<IdBuf<Network>, NetworkProbeResult>>>,
 }
 
 impl PathMonitor {
@@ -66,7 +66,7 @@ impl PathMonitor {
     async fn check_networks(&self, logged: &NodesByNetwork) -> NodesByNetwork {
         let assignments = self.current_assignments();
         let overlays = assignments.networks.values().filter(|network| network.vni != 0);
-        let ids: BTreeSet<String> = overlays.map(|network| network.id.clone()).collect();
+        let ids: BTreeSet<_> = overlays.map(|network| network.id().to_owned()).collect();
         self.results.lock().retain(|id, _| ids.contains(id));
 
         let mut unreachable = NodesByNetwork::new();
@@ -95,17 +95,17 @@ impl PathMonitor {
         unreachable
     }
 
-    async fn find_unreachable(&self, network_id: &str) -> BTreeSet<String> {
+    async fn find_unreachable(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
         match self.probe(network_id).await {
             Ok(result) => unreachable_nodes(&result, &self.current_assignments()),
             Err(error) => {
-                tracing::debug!(network = network_id, %error, "failed to probe network paths");
+                tracing::debug!(network = %network_id, %error, "failed to probe network paths");
                 BTreeSet::new()
             }
         }
     }
 
-    fn log_unreachable(&self, network_id: &str, node_ids: &BTreeSet<String>) {
+    fn log_unreachable(&self, network_id: &Id<Network>, node_ids: &BTreeSet<IdBuf<Node>>) {
         let assignments = self.current_assignments();
         let Some(network) = assignments.networks.get(network_id) else { return };
         let peers = node_ids.iter().filter_map(|id| assignments.peers.get(id));
@@ -121,7 +121,7 @@ impl PathMonitor {
     /// Returns the cached probe result. Probes the network first if `refresh` is set or no result is cached.
     pub async fn get_or_probe(
         &self,
-        network_id: &str,
+        network_id: &Id<Network>,
         refresh: bool,
     ) -> Result<NetworkProbeResult, NetError> {
         let cached = self.results.lock().get(network_id).cloned();
@@ -132,7 +132,7 @@ impl PathMonitor {
     }
 
     /// Returns the IDs of the ready peers that did not reply to the latest probe of a network.
-    pub(super) fn unreachable_nodes(&self, network_id: &str) -> BTreeSet<String> {
+    pub(super) fn unreachable_nodes(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
         let assignments = self.current_assignments();
         match self.results.lock().get(network_id) {
             Some(result) => unreachable_nodes(result, &assignments),
@@ -145,7 +145,7 @@ impl PathMonitor {
         self.net.data_path_port(encrypted)
     }
 
-    async fn probe(&self, network_id: &str) -> Result<NetworkProbeResult, NetError> {
+    async fn probe(&self, network_id: &Id<Network>) -> Result<NetworkProbeResult, NetError> {
         let report = self.net.probe(network_id).await?;
         let status = self.net.tunnel_status().await?;
         let assignments = self.current_assignments();
@@ -154,7 +154,7 @@ impl PathMonitor {
 
         let has_plaintext = encrypted && report.plaintext_packets > 0;
         if has_plaintext || report.paths.iter().any(|path| path.accepts_spoofed) {
-            let name = network.map_or(network_id, |network| &network.name);
+            let name = network.map_or(network_id.as_str(), |network| &network.name);
             tracing::error!(
                 network = name,
                 ?report,
@@ -178,18 +178,21 @@ fn with_jitter(delay: Duration) -> Duration {
     delay + (delay / 2).mul_f64(rand::random())
 }
 
-fn is_encrypted(assignments: &Assignments, network_id: &str) -> bool {
+fn is_encrypted(assignments: &Assignments, network_id: &Id<Network>) -> bool {
     let network = assignments.networks.get(network_id);
     network.and_then(|network| network.spec.as_ref()).is_none_or(NetworkSpec::is_encrypted)
 }
 
 /// Returns the IDs of the ready peers that did not reply.
-fn unreachable_nodes(result: &NetworkProbeResult, assignments: &Assignments) -> BTreeSet<String> {
+fn unreachable_nodes(
+    result: &NetworkProbeResult,
+    assignments: &Assignments,
+) -> BTreeSet<IdBuf<Node>> {
     let mut nodes = BTreeSet::new();
     for path in &result.paths {
-        let is_ready = assignments.peers.get(&path.node_id).is_some_and(|peer| peer.ready);
+        let is_ready = assignments.peers.get(path.node_id()).is_some_and(|peer| peer.ready);
         if is_ready && path.rtt.is_none() {
-            nodes.insert(path.node_id.clone());
+            nodes.insert(path.node_id().to_owned());
         }
     }
     nodes
@@ -253,7 +256,7 @@ mod tests {
         let mut assignments = Assignments::default();
         for (id, ready) in [("n1", true), ("n2", false), ("n3", true)] {
             let peer = PeerAssignment { id: id.into(), ready, ..PeerAssignment::default() };
-            assignments.peers.insert(id.into(), peer.into());
+            assignments.peers.insert(IdBuf::new(id), peer.into());
         }
         let probe_result = |unreachable: &[&str]| {
             let path = |id: &&str| PeerPath { node_id: (*id).into(), ..PeerPath::default() };
@@ -264,10 +267,14 @@ mod tests {
         };
         let failures = |ids: &[&str]| {
             let nodes = unreachable_nodes(&probe_result(ids), &assignments);
-            NodesByNetwork::from([("net".to_owned(), nodes)])
+            NodesByNetwork::from([(IdBuf::new("net"), nodes)])
         };
         let new = |logged: &[&str], current: &[&str]| -> Vec<String> {
-            new_failures(&failures(logged), &failures(current)).into_values().flatten().collect()
+            new_failures(&failures(logged), &failures(current))
+                .into_values()
+                .flatten()
+                .map(String::from)
+                .collect()
         };
         assert_eq!(new(&[], &["n1", "n2"]), ["n1"]);
         assert_eq!(new(&["n1"], &["n1", "n3"]), ["n3"]);

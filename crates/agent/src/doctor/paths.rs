@@ -49,7 +49,7 @@ pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> R
     let probes = overlays.into_iter().map(|network| {
         let monitor = monitor.clone();
         async move {
-            let outcome = monitor.get_or_probe(&network.id, true).await;
+            let outcome = monitor.get_or_probe(network.id(), true).await;
             (network, outcome)
         }
     });
@@ -124,7 +124,7 @@ fn add_problems(
 
     for path in &probe.paths {
         // Nodes that are down are reported separately.
-        let Some(peer) = assignments.peers.get(&path.node_id).filter(|peer| peer.ready) else {
+        let Some(peer) = assignments.peers.get(path.node_id()).filter(|peer| peer.ready) else {
             continue;
         };
         let link = PathRequirements { peer, port, mtu: probe.mtu, encrypted };

@@ -7,8 +7,9 @@ use std::time::{Duration, SystemTime};
 
 use futures::StreamExt;
 use prost::Message;
-use swarm_api::PeerAssignment;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::time::{timestamp, unix_nanos};
+use swarm_api::{Network, Node, PeerAssignment};
 use swarm_problem::node::{NODE_DOWN, incoming};
 use swarm_problem::{Kind, Object, Problem, Report, Severity};
 use swarm_rpc::peer_client::PeerClient;
@@ -74,10 +75,10 @@ impl Doctor {
 
         // A peer may differ only because a change has not reached both nodes yet. Ask such peers a
         // second time before reporting them.
-        let mut suspects: Vec<String> = Vec::new();
+        let mut suspects: Vec<IdBuf<Node>> = Vec::new();
         for (peer, result) in results.values() {
             if !compare_peer(&assignments, &local, peer, result).is_empty() {
-                suspects.push(peer.id.clone());
+                suspects.push(peer.id().to_owned());
             }
         }
         if !suspects.is_empty() {
@@ -120,14 +121,14 @@ impl Doctor {
     async fn diagnose_peers(
         &self,
         peers: Vec<Arc<PeerAssignment>>,
-    ) -> BTreeMap<String, (Arc<PeerAssignment>, PeerResult)> {
+    ) -> BTreeMap<IdBuf<Node>, (Arc<PeerAssignment>, PeerResult)> {
         let concurrency = peers.len().div_ceil(MAX_PEER_GROUPS).max(MIN_CONCURRENT_PEERS);
         let mut requests = Vec::new();
         for peer in peers {
             let doctor = self.clone();
             requests.push(async move {
                 let result = doctor.diagnose_peer(&peer).await;
-                (peer.id.clone(), (peer, result))
+                (peer.id().to_owned(), (peer, result))
             });
         }
 
@@ -219,7 +220,7 @@ fn compare_endpoints(
             continue;
         }
 
-        let name = assignments.networks.get(id).map_or(id, |network| &network.name);
+        let name = assignments.networks.get(Id::new(id)).map_or(id, |network| &network.name);
         let cause = format!(
             "{} and {} have different endpoints for this network",
             local.hostname, other.hostname
@@ -233,11 +234,15 @@ fn compare_endpoints(
 
 /// Returns a digest of each network's endpoints, by network ID.
 pub(super) fn network_digests<M: FromIterator<(String, u64)>>(assignments: &Assignments) -> M {
-    assignments.networks.keys().map(|id| (id.clone(), endpoints_digest(assignments, id))).collect()
+    assignments
+        .networks
+        .keys()
+        .map(|id| (id.to_string(), endpoints_digest(assignments, id)))
+        .collect()
 }
 
 /// Computes a digest of this node's view of a network's endpoints.
-fn endpoints_digest(assignments: &Assignments, network_id: &str) -> u64 {
+fn endpoints_digest(assignments: &Assignments, network_id: &Id<Network>) -> u64 {
     let mut hasher = DefaultHasher::new();
     for endpoint in assignments.endpoints_on(network_id) {
         endpoint.encode_to_vec().hash(&mut hasher);

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use swarm_api::{EndpointAssignment, PortConfig, Protocol};
+use swarm_api::id::Id;
+use swarm_api::{EndpointAssignment, Node, PortConfig, Protocol};
 use swarm_problem::{Kind, Object, Probe, Report, Severity};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -44,13 +45,12 @@ impl Probe<Doctor> for PublishedPorts {
 
     fn probe<'a>(&'a self, node: &'a Doctor) -> BoxFuture<'a, Report> {
         Box::pin(async move {
-            let node_id = node.credentials.identity().node_id.clone();
-            check(&node.current_assignments(), &node_id, &node.node_info.data_path_addr).await
+            check(&node.current_assignments(), &node.node_id, &node.node_info.data_path_addr).await
         })
     }
 }
 
-async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -> Report {
+async fn check(assignments: &Assignments, local_id: &Id<Node>, local_address: &str) -> Report {
     let mut report = Report::default();
     let ports = expected_open_ports(assignments, local_id, local_address);
     for _ in &ports {
@@ -90,11 +90,11 @@ async fn check(assignments: &Assignments, local_id: &str, local_address: &str) -
 /// Returns the ports expected to be open, which belong to services with at least one ready task.
 fn expected_open_ports(
     assignments: &Assignments,
-    local_id: &str,
+    local_id: &Id<Node>,
     local_address: &str,
 ) -> Vec<PublishedPort> {
-    let peers: BTreeMap<&str, _> =
-        assignments.peers.iter().map(|(id, peer)| (id.as_str(), peer)).collect();
+    let peers: BTreeMap<&Id<Node>, _> =
+        assignments.peers.iter().map(|(id, peer)| (&**id, peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));
     let next = peers_in_ring_order.map(|(_, peer)| peer).find(|peer| peer.ready);
 
@@ -111,7 +111,7 @@ fn expected_open_ports(
             // A port that is bound to one address is checked only by the node that has it.
             if let Some(peer) = next
                 && port.host_ip.is_empty()
-                && is_expected_open(endpoint, port, &peer.id)
+                && is_expected_open(endpoint, port, peer.id())
             {
                 open.extend(published_port(endpoint, port, &peer.data_path_addr, &peer.hostname));
             }
@@ -132,11 +132,11 @@ fn local_address_for<'a>(port: &'a PortConfig, local_address: &'a str) -> Option
 }
 
 /// Returns whether a ready task can serve the port on node `node_id`.
-fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &str) -> bool {
+fn is_expected_open(endpoint: &EndpointAssignment, port: &PortConfig, node_id: &Id<Node>) -> bool {
     endpoint
         .backends
         .iter()
-        .any(|backend| backend.ready && (!port.local || backend.node_id == node_id))
+        .any(|backend| backend.ready && (!port.local || backend.node_id() == node_id))
 }
 
 fn published_port(
@@ -179,13 +179,13 @@ mod tests {
         let peers = [peer("a", 1, true), peer("b", 2, true), peer("d", 4, false)];
         Assignments {
             endpoints: [("e".into(), Arc::new(endpoint))].into(),
-            peers: peers.into_iter().map(|peer| (peer.id.clone(), peer.into())).collect(),
+            peers: peers.into_iter().map(|peer| (peer.id().to_owned(), peer.into())).collect(),
             ..Assignments::default()
         }
     }
 
     fn checked_addrs(assignments: &Assignments, local_id: &str) -> Vec<String> {
-        expected_open_ports(assignments, local_id, "192.0.2.3")
+        expected_open_ports(assignments, Id::new(local_id), "192.0.2.3")
             .iter()
             .map(|port| port.addr.to_string())
             .collect()

@@ -44,7 +44,7 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
 
     let mut attempts = Vec::new();
     for service in assignments.http.services.values() {
-        let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(&backend.task_id);
+        let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(backend.task_id());
         for address in targets(service, is_local).into_iter().take(MAX_TARGETS - attempts.len()) {
             let name = service.service_name.clone();
             let namespace = namespace.clone();

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api::HttpTraffic;
+use swarm_api::id::IdBuf;
 use swarm_api::latency::BUCKET_COUNT;
+use swarm_api::{HttpTraffic, Service};
 
 /// Limits that keep a compromised proxy from making the heartbeat too large, after which the node would be declared down.
 const MAX_ENTRIES: usize = 10_000;
@@ -11,7 +12,7 @@ const MAX_ID_BYTES: usize = 64;
 
 /// Traffic that has not been reported, by service ID and version.
 #[derive(Debug, Default)]
-pub(super) struct TrafficBuffer(BTreeMap<(String, u64), HttpTraffic>);
+pub(super) struct TrafficBuffer(BTreeMap<(IdBuf<Service>, u64), HttpTraffic>);
 
 impl TrafficBuffer {
     /// Adds the result of one collection from all processes.
@@ -25,7 +26,7 @@ impl TrafficBuffer {
             if traffic.service_id.len() > MAX_ID_BYTES {
                 continue;
             }
-            let key = (traffic.service_id.clone(), traffic.spec_version);
+            let key = (traffic.service_id().to_owned(), traffic.spec_version);
             if self.0.len() >= MAX_ENTRIES && !self.0.contains_key(&key) {
                 continue;
             }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use swarm_api::Service;
+use swarm_api::id::IdBuf;
 use swarm_http_proxy::protocol::MAX_WAKE_BYTES;
 use swarm_rpc::WakeServiceRequest;
 use swarm_rpc::dispatcher_client::DispatcherClient;
@@ -21,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Session ID and service ID. A call to a lost leader must not delay the call to its successor.
-type Call = (String, String);
+type Call = (String, IdBuf<Service>);
 
 /// Forwards the service IDs that arrive on `requests`. Never returns.
 pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<SessionState>) {
@@ -38,7 +40,7 @@ pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<Se
                 };
                 let Some(connection) = session.borrow().connection.clone() else { continue };
 
-                let service_id = String::from_utf8_lossy(&buffer[..len]).into_owned();
+                let service_id = IdBuf::new(String::from_utf8_lossy(&buffer[..len]));
                 if pending.insert((connection.session_id.clone(), service_id.clone())) {
                     calls.push(wake(connection, service_id));
                 }
@@ -51,12 +53,14 @@ pub(super) async fn forward(requests: &UnixDatagram, session: watch::Receiver<Se
 }
 
 /// Returns the key of the call when it has ended.
-async fn wake(connection: Connection, service_id: String) -> Call {
-    let request = WakeServiceRequest { session_id: connection.session_id, service_id };
+async fn wake(connection: Connection, service_id: IdBuf<Service>) -> Call {
+    let request = WakeServiceRequest {
+        session_id: connection.session_id.clone(),
+        service_id: service_id.to_string(),
+    };
     let mut client = DispatcherClient::new(connection.channel);
-    if let Ok(Err(status)) = timeout(CALL_TIMEOUT, client.wake_service(request.clone())).await {
-        let service = &request.service_id;
-        tracing::info!(%service, error = status.message(), "failed to wake service");
+    if let Ok(Err(status)) = timeout(CALL_TIMEOUT, client.wake_service(request)).await {
+        tracing::info!(service = %service_id, error = status.message(), "failed to wake service");
     }
-    (request.session_id, request.service_id)
+    (connection.session_id, service_id)
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use swarm_api::id::Id;
 use swarm_api::{
     ContainerSpec, ImageAccess, PeerAssignment, PullPolicy, RegistryAuth, Task, stack,
 };
@@ -37,10 +38,11 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
 /// Maximum number of concurrent lookups in the image store. Each uses a thread, and all tasks of a burst begin with one.
 const MAX_LOOKUPS: usize = 2;
 
-/// Image required by a task.
+/// Image required by a task or a scan.
 struct ImageRequest<'a> {
     reference: &'a str,
-    task_id: &'a str,
+    /// `None` if the image is exported for a scan.
+    task_id: Option<&'a Id<Task>>,
     restriction: Option<Restriction>,
 }
 
@@ -139,7 +141,7 @@ impl Fetcher {
         let access = task.image_access_for(reference).unwrap_or(ImageAccess::Registry);
         let stack = stack::namespace(task.service_annotations.as_ref());
         let restriction = restriction::from_access(access, stack);
-        let request = ImageRequest { reference, task_id: &task.id, restriction };
+        let request = ImageRequest { reference, task_id: Some(task.id()), restriction };
 
         let policy = task.container().map(ContainerSpec::pull_policy).unwrap_or_default();
         let image = match policy {
@@ -173,7 +175,8 @@ impl Fetcher {
         match self.fetch(request, auth, progress).await {
             Ok(image) => Ok(image),
             Err(error) => {
-                tracing::warn!(task = request.task_id, %error, "failed to refresh image");
+                let task = request.task_id.map(Id::as_str);
+                tracing::warn!(task, %error, "failed to refresh image");
                 self.find_local(request).await?.ok_or(error)
             }
         }
@@ -277,7 +280,7 @@ impl Fetcher {
 
         let mut candidates = Vec::new();
         for peer in assignments.peers.values().filter(|peer| peer.ready) {
-            if session.is_manager(&peer.id) {
+            if session.is_manager(peer.id()) {
                 candidates.push((peer.clone(), MANAGER_TIMEOUT));
             } else if reference.contains('@') {
                 candidates.push((peer.clone(), WORKER_TIMEOUT));

@@ -10,6 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
+use swarm_api::id::Id;
+use swarm_api::{Node, Task};
 use swarm_image::{ImageError, ImageStore, Restriction};
 use swarm_rpc::image_authorization_client::ImageAuthorizationClient;
 use swarm_rpc::{
@@ -40,19 +42,19 @@ impl ImageSource {
     /// Returns the manifest digest of the image requested by node `caller`, or `None` if this node cannot supply it.
     pub async fn find_image(
         &self,
-        caller: &str,
+        caller: &Id<Node>,
         request: FindImageRequest,
     ) -> Result<Option<String>, Status> {
         let FindImageRequest { reference, task_id, restriction } = request;
 
         // Without a task, this is a lookup for a manager.
-        if task_id.is_empty() {
+        let Some(task_id) = Id::non_empty(&task_id) else {
             if !self.session.borrow().is_manager(caller) {
                 return Err(denied(caller));
             }
             let restriction = restriction.map(restriction::from_message);
             return self.local_digest(&reference, restriction.as_ref()).await;
-        }
+        };
 
         // A fetch may query every node, so avoid contacting the leader if the image is unavailable.
         let is_cached = self.local_digest(&reference, None).await?.is_some();
@@ -61,7 +63,7 @@ impl ImageSource {
         }
 
         // Respond as if the image were missing, to avoid revealing this node's cached images.
-        let Some(grant) = self.authorize(caller, task_id, &reference).await? else {
+        let Some(grant) = self.authorize(caller, Some(task_id), &reference).await? else {
             return Ok(None);
         };
         let restriction = restriction::from_access(grant.access(), &grant.stack);
@@ -86,12 +88,13 @@ impl ImageSource {
     /// task, or the caller is a manager that scans the image.
     pub async fn open_blob(
         &self,
-        caller: &str,
+        caller: &Id<Node>,
         request: FetchBlobRequest,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, Status> {
         let FetchBlobRequest { digest, reference, task_id, restriction } = request;
+        let task_id = Id::non_empty(&task_id);
         let is_manager = self.session.borrow().is_manager(caller);
-        let restriction = if is_manager && task_id.is_empty() {
+        let restriction = if is_manager && task_id.is_none() {
             restriction.map(restriction::from_message)
         } else {
             let grant = self.authorize(caller, task_id, &reference).await?;
@@ -130,13 +133,13 @@ impl ImageSource {
     /// Returns the leader's grant, or `None` if the task is not assigned to the caller or uses a different image.
     async fn authorize(
         &self,
-        caller: &str,
-        task_id: String,
+        caller: &Id<Node>,
+        task_id: Option<&Id<Task>>,
         reference: &str,
     ) -> Result<Option<AuthorizeImageResponse>, Status> {
         let request = AuthorizeImageRequest {
-            node_id: caller.to_owned(),
-            task_id,
+            node_id: caller.into(),
+            task_id: task_id.map(String::from).unwrap_or_default(),
             reference: reference.to_owned(),
         };
         let Ok(response) = timeout(AUTHORIZE_TIMEOUT, self.call_leader(request)).await else {
@@ -166,6 +169,6 @@ impl ImageSource {
     }
 }
 
-fn denied(caller: &str) -> Status {
+fn denied(caller: &Id<Node>) -> Status {
     Status::permission_denied(format!("node {caller} may fetch only the images of its tasks"))
 }

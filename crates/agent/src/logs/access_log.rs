@@ -4,6 +4,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use swarm_api::Node;
+use swarm_api::id::Id;
 use swarm_api::time::{from_nanos, to_nanos};
 use swarm_http_proxy::log_reader::{Line, LogReader, Selection};
 use swarm_rpc::{LogContext, LogMessage, LogStream, PublishLogsMessage, SubscriptionMessage};
@@ -17,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Sends the selected records of the log in `dir`, or a read error.
 pub(super) async fn send(
     dir: PathBuf,
-    node_id: &str,
+    node_id: &Id<Node>,
     subscription: &SubscriptionMessage,
     sender: &mpsc::Sender<PublishLogsMessage>,
 ) {
@@ -34,7 +36,7 @@ pub(super) async fn send(
 
 async fn send_records(
     dir: PathBuf,
-    node_id: &str,
+    node_id: &Id<Node>,
     subscription: &SubscriptionMessage,
     sender: &mpsc::Sender<PublishLogsMessage>,
 ) -> io::Result<()> {
@@ -70,12 +72,9 @@ async fn send_records(
 }
 
 /// The node's ID takes the place of the task ID.
-fn to_message(line: Line, node_id: &str) -> LogMessage {
-    let context = LogContext {
-        task_id: node_id.to_owned(),
-        node_id: node_id.to_owned(),
-        ..LogContext::default()
-    };
+fn to_message(line: Line, node_id: &Id<Node>) -> LogMessage {
+    let context =
+        LogContext { task_id: node_id.into(), node_id: node_id.into(), ..LogContext::default() };
     LogMessage {
         context: Some(context),
         timestamp: Some(from_nanos(line.time)),

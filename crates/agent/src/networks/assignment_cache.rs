@@ -5,6 +5,7 @@
 //! the kernel is updated, so it is never older than the kernel state. Changes are not synced, because a power loss also
 //! discards the kernel state. The next message from the managers replaces a corrupt file.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use swarm_api::{Assignment, AssignmentChange};
 use swarm_rpc::AssignmentsMessage;
 use swarm_rpc::assignments_message::Type;
 
-use crate::assignment::{Assignments, ById};
+use crate::assignment::Assignments;
 
 /// The file is rewritten once the appended changes exceed both this size in bytes and the size of the first message.
 const MIN_COMPACTION_SIZE: usize = 256 << 10;
@@ -160,9 +161,9 @@ fn diff_assignments(old: &Assignments, new: &Assignments) -> Vec<AssignmentChang
     changes
 }
 
-fn diff<T: Clone + PartialEq>(
-    old: &ById<T>,
-    new: &ById<T>,
+fn diff<K: Ord, T: Clone + PartialEq>(
+    old: &BTreeMap<K, Arc<T>>,
+    new: &BTreeMap<K, Arc<T>>,
     to_item: fn(T) -> Item,
 ) -> Vec<AssignmentChange> {
     let mut changes = Vec::new();
@@ -193,6 +194,7 @@ fn change(action: Action, item: Item) -> AssignmentChange {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use swarm_api::id::{Id, IdBuf};
     use swarm_api::{NetworkAssignment, PeerAssignment, Task};
     use swarm_disk::PowerLossRecorder;
 
@@ -207,9 +209,9 @@ mod tests {
         let path = dir.path().join("networks");
         let assignments = Assignments {
             version: 7,
-            networks: [("n1".into(), network("shop"))].into(),
-            tasks: [("t1".into(), Arc::new(Task::default()))].into(),
-            secrets: [("s1".into(), Arc::new(b"open-sesame".to_vec().into()))].into(),
+            networks: [(IdBuf::new("n1"), network("shop"))].into(),
+            tasks: [(IdBuf::new("t1"), Arc::new(Task::default()))].into(),
+            secrets: [(IdBuf::new("s1"), Arc::new(b"open-sesame".to_vec().into()))].into(),
             ..Assignments::default()
         };
         assert!(AssignmentCache::new(&path).read().is_none());
@@ -224,7 +226,7 @@ mod tests {
     }
 
     fn with_network(name: &str) -> Assignments {
-        let networks = [("n1".into(), network(name))].into();
+        let networks = [(IdBuf::new("n1"), network(name))].into();
         Assignments { networks, ..Assignments::default() }
     }
 
@@ -274,10 +276,10 @@ mod tests {
         let length = || fs::metadata(&path).unwrap().len() as usize;
         let peer = |id: &str| {
             let peer = PeerAssignment { id: id.into(), ..PeerAssignment::default() };
-            (id.to_owned(), Arc::new(peer))
+            (IdBuf::new(id), Arc::new(peer))
         };
         let mut assignments = Assignments {
-            networks: [("n1".into(), network("shop"))].into(),
+            networks: [(IdBuf::new("n1"), network("shop"))].into(),
             peers: [peer("a"), peer("b")].into(),
             ..Assignments::default()
         };
@@ -285,14 +287,15 @@ mod tests {
         cache.write(&assignments);
         let base_len = length();
         cache.write(&assignments);
-        assignments.peers.insert("a".into(), peer("a").1);
+        assignments.peers.insert(IdBuf::new("a"), peer("a").1);
         cache.write(&assignments);
         assert_eq!(length(), base_len, "unchanged assignments should not be written");
-        assignments.peers.remove("a");
+        assignments.peers.remove(Id::new("a"));
         for round in 0..10 {
-            assignments
-                .networks
-                .insert("n1".into(), network(&format!("{round}").repeat(MIN_COMPACTION_SIZE / 8)));
+            assignments.networks.insert(
+                IdBuf::new("n1"),
+                network(&format!("{round}").repeat(MIN_COMPACTION_SIZE / 8)),
+            );
             cache.write(&assignments);
             let cached = AssignmentCache::new(&path).read().unwrap();
             assert!(cached.networks == assignments.networks && cached.peers == assignments.peers);

@@ -4,7 +4,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
-use swarm_api::{NetworkAssignment, NetworkAttachment, Task};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Network, NetworkAssignment, Task};
 use swarm_overlay_net::{Attachment, LanNetwork, LanOptions, NetError};
 use swarm_sandbox::{AddressRequest, InstanceSpec, SandboxError};
 
@@ -51,17 +52,22 @@ impl OnDemandNetwork {
 
 impl Networks {
     /// Returns the address that this node has allocated for a task in a network that is configured per node.
-    pub fn instance_address(&self, network_id: &str, task_id: &str) -> Option<Ipv4Addr> {
+    pub fn instance_address(
+        &self,
+        network_id: &Id<Network>,
+        task_id: &Id<Task>,
+    ) -> Option<Ipv4Addr> {
         let instance = self.sandboxes().instance(network_id)?;
         self.sandboxes().address(&instance.id, task_id)
     }
 
     /// Returns all addresses that this node has allocated for a task, each with its network ID.
-    pub fn instance_addresses(&self, task: &Task) -> Vec<(String, Ipv4Addr)> {
+    pub fn instance_addresses(&self, task: &Task) -> Vec<(IdBuf<Network>, Ipv4Addr)> {
         let mut addresses = Vec::new();
-        for NetworkAttachment { network_id, .. } in &task.networks {
-            if let Some(address) = self.instance_address(network_id, &task.id) {
-                addresses.push((network_id.clone(), address));
+        for attachment in &task.networks {
+            let network_id = attachment.network_id();
+            if let Some(address) = self.instance_address(network_id, task.id()) {
+                addresses.push((network_id.to_owned(), address));
             }
         }
         addresses
@@ -70,7 +76,7 @@ impl Networks {
     /// Returns the attachments of a task to its swarm-scoped networks.
     pub(super) async fn resolve_attachments(
         &self,
-        task_id: &str,
+        task_id: &Id<Task>,
         spec: &SandboxSpec,
     ) -> Result<Vec<Attachment>, NetworksError> {
         let routed = self.shared.net.network_ids().await;
@@ -90,12 +96,14 @@ impl Networks {
                 }
             };
 
-            let mut attachment = configure(Attachment::new(id, address), spec.interfaces.get(id));
+            let mut attachment =
+                configure(Attachment::new(id.as_str(), address), spec.interfaces.get(id));
             attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
 
-            if routed.contains(id) {
+            if routed.iter().any(|routed| routed == id.as_str()) {
                 attachments.push(attachment);
-            } else if let Some(current) = existing.iter().find(|lan| lan.network_id == *id) {
+            } else if let Some(current) = existing.iter().find(|lan| lan.network_id == id.as_str())
+            {
                 attachments.push(current.clone());
             } else if let Some(OnDemandNetwork::Lan(mut lan, subnets)) = network {
                 let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));
@@ -103,7 +111,7 @@ impl Networks {
                 attachments.push(Attachment { lan: Some(lan), ..attachment });
             } else if !spec.resumed {
                 // For a resumed task, the managers may just not have sent the network yet.
-                return Err(NetError::UnknownNetwork(id.clone()).into());
+                return Err(NetError::UnknownNetwork(id.to_string()).into());
             }
         }
 
@@ -113,9 +121,9 @@ impl Networks {
     /// Allocates an address in a network that this node configures, and returns the attachment.
     async fn attach_instance(
         &self,
-        id: &str,
+        id: &Id<Network>,
         network: Option<OnDemandNetwork>,
-        task_id: &str,
+        task_id: &Id<Task>,
         address: Option<Ipv4Addr>,
     ) -> Result<Attachment, NetworksError> {
         let spec = match &network {
@@ -123,9 +131,10 @@ impl Networks {
             _ => None,
         };
         let request = address.map_or(AddressRequest::Dynamic, AddressRequest::Static);
-        let allocated = self.sandboxes().allocate_in_instance((id, spec), task_id, request).await;
+        let allocated =
+            self.sandboxes().allocate_in_instance((id.as_str(), spec), task_id, request).await;
         let (instance, address) = allocated.map_err(|error| NetworksError::Instance {
-            network: spec.map_or(id, |spec| &spec.name).to_owned(),
+            network: spec.map_or(id.as_str(), |spec| &spec.name).to_owned(),
             error: Box::new(error),
         })?;
 

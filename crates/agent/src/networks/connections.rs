@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use swarm_api::Task;
+use swarm_api::id::Id;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
 
 use crate::networks::Networks;
@@ -63,12 +65,12 @@ impl ExpectedPorts {
 /// Monitors the connections of one task.
 pub struct ConnectionMonitor<'a> {
     networks: &'a Networks,
-    task_id: &'a str,
+    task_id: &'a Id<Task>,
 }
 
 impl<'a> ConnectionMonitor<'a> {
     /// Creates a monitor. If the task does not have its own network namespace, all waits return immediately.
-    pub fn new(networks: &'a Networks, task_id: &'a str) -> Self {
+    pub fn new(networks: &'a Networks, task_id: &'a Id<Task>) -> Self {
         Self { networks, task_id }
     }
 

@@ -3,10 +3,11 @@
 pub(super) mod zone;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 use std::sync::Arc;
 
-use swarm_api::{DnsConfig, NetworkAssignment};
+use swarm_api::id::Id;
+use swarm_api::{DnsConfig, NetworkAssignment, Task};
 use swarm_dns::ZoneChange;
 use swarm_dns::protocol::WorkerSpec;
 use swarm_dns::resolv_conf::DnsOverrides;
@@ -14,7 +15,7 @@ use swarm_proxy_protocol::Relay;
 use swarm_sandbox::ResolverConfig;
 
 use self::zone::ZoneUpdate;
-use super::{LastApplied, Networks, NetworksError, SandboxSpec};
+use super::{LastApplied, NetworkAddress, Networks, NetworksError, SandboxSpec};
 use crate::assignment::Assignments;
 
 /// Returns the service's overrides of the host resolver configuration.
@@ -31,13 +32,13 @@ impl Networks {
         network: &Arc<NetworkAssignment>,
         last_applied: &mut LastApplied,
     ) -> io::Result<()> {
-        let id = &network.id;
+        let id = network.id();
         let node_id = &self.shared.node_id;
         let update = match last_applied.dns_records.get_mut(id) {
             Some(records) => records.update(assignments, network, node_id),
             None => {
                 let (records, zone) = zone::NetworkRecords::new(assignments, network, node_id);
-                last_applied.dns_records.insert(id.clone(), records);
+                last_applied.dns_records.insert(id.to_owned(), records);
                 ZoneUpdate::Full(zone)
             }
         };
@@ -53,8 +54,8 @@ impl Networks {
     /// a target port and a published address.
     pub(super) async fn start_proxy_relays(
         &self,
-        task_id: &str,
-        attachments: &[(String, Option<Ipv4Addr>)],
+        task_id: &Id<Task>,
+        attachments: &[NetworkAddress],
         published: &[(u16, SocketAddrV4)],
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress_network_id.lock().clone();
@@ -75,20 +76,20 @@ impl Networks {
 
     /// Builds the configuration of a task's resolver.
     pub(super) fn resolver_config(&self, spec: &SandboxSpec) -> ResolverConfig {
-        let networks: Vec<String> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
+        let networks: Vec<_> = spec.attachments.iter().map(|(id, _)| id.clone()).collect();
         let internal_networks = self.shared.internal_network_ids.lock();
         let ingress = self.shared.ingress_network_id.lock();
 
         // A container without networks still has a resolver, which must not forward its queries upstream.
-        let non_ingress: Vec<&String> =
+        let non_ingress: Vec<_> =
             networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
         let only_internal = networks.is_empty()
             || (!non_ingress.is_empty()
                 && non_ingress.iter().all(|id| internal_networks.contains(*id)));
 
         ResolverConfig {
-            networks,
-            stack: spec.stack.clone(),
+            networks: networks.into_iter().map(String::from).collect(),
+            stack: spec.stack.clone().unwrap_or_default(),
             overrides: dns_overrides(&spec.dns),
             internal: spec.bridge_address.is_none() && only_internal,
         }

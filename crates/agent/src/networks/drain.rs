@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use swarm_api::Task;
+use swarm_api::id::Id;
 use swarm_http_proxy::supervisor::Report;
 use swarm_rpc::dispatcher_client::DispatcherClient;
 use swarm_rpc::{AwaitDrainedRequest, NetworksAppliedRequest};
@@ -28,8 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Version of the assignments applied to this node's networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AppliedVersion {
-    /// Session in which the version is valid.
-    pub session_id: String,
+    /// Session in which the version is valid, or `None` if no manager sent the assignments.
+    pub session_id: Option<String>,
     pub version: u64,
 }
 
@@ -168,7 +169,7 @@ pub async fn report_applied_version(
     }
 }
 
-/// Returns `None` while the networks and the proxy have applied versions of different sessions.
+/// Returns `None` until the networks and the proxy have applied versions of the same session.
 fn applied_request(
     networks: &AppliedVersion,
     in_flight: &InFlight,
@@ -178,12 +179,12 @@ fn applied_request(
         return None;
     }
 
-    let draining: BTreeSet<&String> =
-        proxy.report.draining_tasks.iter().chain(in_flight.task_ids()).collect();
+    let mut draining: BTreeSet<&Id<Task>> = in_flight.task_ids().collect();
+    draining.extend(proxy.report.draining_tasks.iter().map(|id| Id::new(id)));
     Some(NetworksAppliedRequest {
-        session_id: networks.session_id.clone(),
+        session_id: networks.session_id.clone()?,
         version: networks.version.min(proxy.applied.version),
-        draining_task_ids: draining.into_iter().cloned().collect(),
+        draining_task_ids: draining.into_iter().map(String::from).collect(),
     })
 }
 
@@ -193,7 +194,7 @@ mod tests {
 
     #[test]
     fn unresponsive_proxy_does_not_count_as_drained() {
-        let at = |version| AppliedVersion { session_id: "a".into(), version };
+        let at = |version| AppliedVersion { session_id: Some("a".into()), version };
         let report = Report { draining_tasks: ["task".to_owned()].into(), ..Report::default() };
         let before = ProxyState { applied: at(1), report };
         let unknown = before.next(at(2), Report { is_drain_unknown: true, ..Report::default() });
@@ -205,7 +206,8 @@ mod tests {
 
     #[test]
     fn reports_the_lower_version_of_one_session() {
-        let at = |session: &str, version| AppliedVersion { session_id: session.into(), version };
+        let at =
+            |session: &str, version| AppliedVersion { session_id: Some(session.into()), version };
         let reported = |networks, applied| {
             let proxy = ProxyState { applied, ..ProxyState::default() };
             applied_request(&networks, &InFlight::default(), &proxy).map(|request| request.version)

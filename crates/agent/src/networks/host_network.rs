@@ -431,6 +431,8 @@ fn container_conflicts(
 
 #[cfg(test)]
 mod tests {
+    use swarm_api::id::Id;
+
     use super::*;
     use crate::networks::plan::tests::fixture;
 
@@ -447,7 +449,7 @@ mod tests {
     fn detects_overlapping_routes_except_catch_all() {
         let (mut assignments, mut network) = fixture();
         network.extra_subnets = vec!["10.0.7.0/24".into()];
-        assignments.networks.insert(network.id.clone(), network.into());
+        assignments.networks.insert(network.id().to_owned(), network.into());
         let conflicts_for = |route: &str| {
             let all = route_conflicts(&assignments, &[route.parse().unwrap()]);
             let subnet = |conflict| match conflict {
@@ -464,7 +466,7 @@ mod tests {
     #[test]
     fn detects_nat_peer_on_unencrypted_network() {
         let (mut assignments, mut network) = fixture();
-        Arc::make_mut(assignments.peers.get_mut("n2").unwrap()).hostname = "w1".into();
+        Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).hostname = "w1".into();
         let status_with = |endpoint: &str| {
             let mut status = TunnelStatus::default();
             status.peers.entry("n2".into()).or_default().endpoint = endpoint.into();
@@ -474,7 +476,7 @@ mod tests {
         let mut spec = network.spec.clone().unwrap_or_default();
         spec.driver_opts.insert("encrypted".into(), "false".into());
         network.spec = Some(spec);
-        assignments.networks.insert(network.id.clone(), network.into());
+        assignments.networks.insert(network.id().to_owned(), network.into());
         assert!(nat_conflicts(&assignments, &status_with("192.168.7.2:4790")).is_empty());
         let conflicts = nat_conflicts(&assignments, &status_with("198.51.100.7:50000"));
         let conflicts: Vec<String> = conflicts.iter().map(Conflict::subject).collect();

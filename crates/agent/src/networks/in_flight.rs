@@ -9,12 +9,13 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_api::{Backend, EndpointAssignment};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Backend, Network, Task};
 use swarm_overlay_net::{InFlightFlow, NodeNet};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::assignment::ById;
+use crate::assignment::Endpoints;
 
 /// Interval between checks. Each scans the conntrack table of the whole host.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,14 +27,14 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct InFlight {
     /// The endpoints that were last applied, or `None` after the daemon has started.
-    endpoints: Option<ById<EndpointAssignment>>,
+    endpoints: Option<Endpoints>,
     backends: Vec<FormerBackend>,
 }
 
 #[derive(Debug)]
 struct FormerBackend {
-    task_id: String,
-    network_id: String,
+    task_id: IdBuf<Task>,
+    network_id: IdBuf<Network>,
     address: Ipv4Addr,
     removed_at: Instant,
     /// The flows that were in flight at every check, or `None` before the first. Flows are never
@@ -43,13 +44,13 @@ struct FormerBackend {
 
 impl InFlight {
     /// Returns the tasks that must not be stopped yet. An ID may be repeated.
-    pub fn task_ids(&self) -> impl Iterator<Item = &String> {
-        self.backends.iter().map(|backend| &backend.task_id)
+    pub fn task_ids(&self) -> impl Iterator<Item = &Id<Task>> {
+        self.backends.iter().map(|backend| &*backend.task_id)
     }
 
     /// Starts to track the backends that `endpoints` has removed from load balancing. Must be called
     /// after the kernel's rules have changed, and before their version is reported.
-    pub(super) fn record_applied(&mut self, endpoints: &ById<EndpointAssignment>, now: Instant) {
+    pub(super) fn record_applied(&mut self, endpoints: &Endpoints, now: Instant) {
         let previous = self.endpoints.replace(endpoints.clone());
 
         for (id, endpoint) in endpoints {
@@ -59,17 +60,17 @@ impl InFlight {
             }
 
             let old_backends = old.into_iter().flat_map(|old| &old.backends);
-            let selectable: BTreeSet<&String> = old_backends
+            let selectable: BTreeSet<&Id<Task>> = old_backends
                 .filter(|backend| is_selectable(backend))
-                .map(|backend| &backend.task_id)
+                .map(Backend::task_id)
                 .collect();
             for backend in endpoint.backends.iter().filter(|backend| !is_selectable(backend)) {
                 // The rules of the previous daemon may have selected any backend.
-                let was_selectable = previous.is_none() || selectable.contains(&backend.task_id);
+                let was_selectable = previous.is_none() || selectable.contains(backend.task_id());
                 if was_selectable && let Ok(address) = backend.address.parse() {
                     self.backends.push(FormerBackend {
-                        task_id: backend.task_id.clone(),
-                        network_id: endpoint.network_id.clone(),
+                        task_id: backend.task_id().to_owned(),
+                        network_id: endpoint.network_id().to_owned(),
                         address,
                         removed_at: now,
                         flows: None,
@@ -79,12 +80,17 @@ impl InFlight {
         }
     }
 
-    fn network_ids(&self) -> BTreeSet<String> {
+    fn network_ids(&self) -> BTreeSet<IdBuf<Network>> {
         self.backends.iter().map(|backend| backend.network_id.clone()).collect()
     }
 
     /// Releases the backends whose packets have arrived. The listing of `flows` began at `listed_at`.
-    fn record_flows(&mut self, network_id: &str, flows: &[InFlightFlow], listed_at: Instant) {
+    fn record_flows(
+        &mut self,
+        network_id: &Id<Network>,
+        flows: &[InFlightFlow],
+        listed_at: Instant,
+    ) {
         for backend in &mut self.backends {
             if backend.network_id != network_id || backend.removed_at > listed_at {
                 continue;
@@ -146,9 +152,11 @@ pub(super) async fn track(net: &NodeNet, in_flight: &watch::Sender<InFlight>) {
 mod tests {
     use std::net::SocketAddrV4;
 
+    use swarm_api::EndpointAssignment;
+
     use super::*;
 
-    fn endpoints(ready: bool) -> ById<EndpointAssignment> {
+    fn endpoints(ready: bool) -> Endpoints {
         let backend = Backend {
             task_id: "task".into(),
             address: "10.0.0.2".into(),
@@ -181,11 +189,11 @@ mod tests {
         let now = Instant::now();
         let mut state = removed_at(now);
         for flows in [[flow(1), flow(2)], [flow(2), flow(3)]] {
-            state.record_flows("net", &flows, now);
+            state.record_flows(Id::new("net"), &flows, now);
             assert_eq!(state.task_ids().count(), 1);
         }
 
-        state.record_flows("net", &[flow(1), flow(3)], now);
+        state.record_flows(Id::new("net"), &[flow(1), flow(3)], now);
         assert_eq!(state.task_ids().count(), 0);
 
         state.record_applied(&endpoints(false), now);
@@ -197,8 +205,8 @@ mod tests {
         let earlier = Instant::now();
         let now = earlier + POLL_INTERVAL;
         let mut state = removed_at(now);
-        state.record_flows("net", &[], earlier);
-        state.record_flows("other", &[], now);
+        state.record_flows(Id::new("net"), &[], earlier);
+        state.record_flows(Id::new("other"), &[], now);
         state.remove_expired(now);
         assert_eq!(state.task_ids().count(), 1);
 

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::IdBuf;
 use swarm_api::interface::parse_mac;
-use swarm_api::{InterfaceConfig, TaskSpec};
+use swarm_api::{InterfaceConfig, Network, TaskSpec};
 use swarm_overlay_net::{Attachment, InterfaceName};
 
 /// Returns the interface settings of a task by network ID.
-pub fn interfaces(spec: &TaskSpec) -> BTreeMap<String, InterfaceConfig> {
+pub fn interfaces(spec: &TaskSpec) -> BTreeMap<IdBuf<Network>, InterfaceConfig> {
     spec.networks
         .iter()
-        .filter_map(|network| Some((network.target.clone(), network.interface.clone()?)))
+        .filter_map(|network| Some((IdBuf::new(&network.target), network.interface.clone()?)))
         .collect()
 }
 

@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use ipnet::Ipv4Net;
+use swarm_api::id::Id;
 use swarm_api::{
-    Backend, Driver, EndpointAssignment, LbPolicy, NetworkAssignment, NetworkSpec, PeerAssignment,
-    PortConfig, Protocol,
+    Backend, Driver, EndpointAssignment, LbPolicy, NetworkAssignment, NetworkSpec, Node,
+    PeerAssignment, PortConfig, Protocol,
 };
 use swarm_overlay_net::{
     Balance, BalancePolicy, IngressPort, Ipv6Subnet, LanNetwork, LanOptions, MAX_IDLE_SECS, Mesh,
@@ -43,7 +44,7 @@ pub enum PlanError {
 pub fn network_table(
     assignments: &Assignments,
     network: &NetworkAssignment,
-    local_id: &str,
+    local_id: &Id<Node>,
 ) -> Result<NetworkTable, PlanError> {
     let node_address = match driver(network) {
         // Each node has a separate bridge, so the gateway address is not shared.
@@ -96,9 +97,9 @@ pub fn driver(network: &NetworkAssignment) -> Driver {
 pub fn reachable_endpoints<'a>(
     assignments: &'a Assignments,
     network: &'a NetworkAssignment,
-    local_id: &str,
+    local_id: &Id<Node>,
 ) -> Vec<Cow<'a, EndpointAssignment>> {
-    let all = assignments.endpoints_on(&network.id);
+    let all = assignments.endpoints_on(network.id());
     if driver(network) != Driver::Bridge {
         return all.map(Cow::Borrowed).collect();
     }
@@ -106,7 +107,7 @@ pub fn reachable_endpoints<'a>(
     let mut endpoints = Vec::new();
     for endpoint in all {
         let mut local_only = endpoint.clone();
-        local_only.backends.retain(|backend| backend.node_id == local_id);
+        local_only.backends.retain(|backend| backend.node_id() == local_id);
         endpoints.push(Cow::Owned(local_only));
     }
     endpoints
@@ -250,22 +251,24 @@ fn load_balancing_config(endpoint: &EndpointAssignment) -> Balance {
 fn remote_endpoints(
     assignments: &Assignments,
     services: &[Cow<'_, EndpointAssignment>],
-    local_id: &str,
+    local_id: &Id<Node>,
     nodes: &[Peer],
 ) -> Vec<RemoteEndpoint> {
     // There is no route to a task until its node has joined the network, and thus is in `nodes`.
-    let mut routes: HashMap<&str, Ipv4Addr> = HashMap::new();
+    let mut routes: HashMap<&Id<Node>, Ipv4Addr> = HashMap::new();
     for node in nodes {
+        let node_id = Id::new(&node.id);
+
         // Omit endpoints on nodes that are down, so that clients reconnect to other backends.
-        let is_up = assignments.peers.get(&node.id).is_some_and(|peer| peer.ready);
-        if is_up && node.id != local_id {
-            routes.insert(&node.id, node.node_address);
+        let is_up = assignments.peers.get(node_id).is_some_and(|peer| peer.ready);
+        if is_up && node_id != local_id {
+            routes.insert(node_id, node.node_address);
         }
     }
 
     let mut endpoints = Vec::new();
     for backend in services.iter().flat_map(|service| &service.backends) {
-        if let Some(&node_address) = routes.get(backend.node_id.as_str())
+        if let Some(&node_address) = routes.get(backend.node_id())
             && let Ok(address) = backend.address.parse()
         {
             endpoints.push(RemoteEndpoint { address, node_address });
@@ -285,7 +288,7 @@ fn peers(assignments: &Assignments, network: &NetworkAssignment) -> Vec<Peer> {
 /// Returns `None` if the node has not joined the network, or has an invalid address.
 fn network_peer(peer: &PeerAssignment, network: &NetworkAssignment) -> Option<Peer> {
     let attachment =
-        peer.attachments.iter().find(|attachment| attachment.network_id == network.id)?;
+        peer.attachments.iter().find(|attachment| attachment.network_id() == network.id())?;
     Some(Peer {
         id: peer.id.clone(),
         underlay: peer.data_path_addr.parse().ok()?,
@@ -339,6 +342,7 @@ pub(crate) mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use swarm_api::id::IdBuf;
     use swarm_api::{NodeAttachment, PeerAssignment};
 
     pub(crate) fn fixture() -> (Assignments, NetworkAssignment) {
@@ -375,7 +379,7 @@ pub(crate) mod tests {
         };
         let assignments = Assignments {
             endpoints: [(endpoint.id.clone(), endpoint.into())].into(),
-            peers: [(peer.id.clone(), peer.into())].into(),
+            peers: [(peer.id().to_owned(), peer.into())].into(),
             ..Assignments::default()
         };
         let network = NetworkAssignment {
@@ -404,7 +408,7 @@ pub(crate) mod tests {
     #[test]
     fn routes_remote_tasks_before_they_are_ready() {
         let (assignments, network) = fixture();
-        let table = network_table(&assignments, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         let remote: Vec<_> = table.endpoints.iter().map(|e| e.address.to_string()).collect();
         assert_eq!(remote, ["10.0.1.6", "10.0.1.7"]);
         assert_eq!(table.vips[0].backends.len(), 2);
@@ -414,8 +418,8 @@ pub(crate) mod tests {
     #[test]
     fn omits_endpoints_on_down_nodes() {
         let (mut assignments, network) = fixture();
-        Arc::make_mut(assignments.peers.get_mut("n2").unwrap()).ready = false;
-        let table = network_table(&assignments, &network, "n1").unwrap();
+        Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap()).ready = false;
+        let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         assert!(table.endpoints.is_empty());
         assert_eq!(table.peers.len(), 1, "down node should remain a peer");
     }
@@ -426,7 +430,7 @@ pub(crate) mod tests {
         network.subnet6 = "fd00:1::/64".into();
         network.gateway6 = "fd00:1::1".into();
         network.extra_subnets = vec!["10.0.2.0/24".into()];
-        let table = network_table(&assignments, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         assert_eq!(table.extra_subnets.len(), 1);
         let ipv6 = table.ipv6.unwrap();
         let ipv4: Ipv4Addr = "10.0.1.5".parse().unwrap();
@@ -440,7 +444,7 @@ pub(crate) mod tests {
         let spec = swarm_api::NetworkSpec { driver: "bridge".into(), ..Default::default() };
         network.spec = Some(spec);
         network.node_address.clear();
-        let table = network_table(&assignments, &network, "n2").unwrap();
+        let table = network_table(&assignments, &network, Id::new("n2")).unwrap();
         assert_eq!((table.endpoints.len(), table.node_address), (0, table.gateway));
         assert_eq!(table.vips[0].backends, ["10.0.1.6".parse::<Ipv4Addr>().unwrap()]);
     }
@@ -455,7 +459,7 @@ pub(crate) mod tests {
             assert_eq!(spec.encapsulation(), expected);
             network.spec = Some(spec);
             assert_eq!(
-                network_table(&assignments, &network, "n1").unwrap().encrypted,
+                network_table(&assignments, &network, Id::new("n1")).unwrap().encrypted,
                 value.is_none()
             );
         }
@@ -476,9 +480,9 @@ pub(crate) mod tests {
             ready: true,
             ..PeerAssignment::default()
         };
-        let genuine = Arc::make_mut(assignments.peers.get_mut("n2").unwrap());
+        let genuine = Arc::make_mut(assignments.peers.get_mut(Id::new("n2")).unwrap());
         (genuine.ready, genuine.tunnel_keys) = (true, vec![key(2)]);
-        assignments.peers.insert("n9".into(), impostor.into());
+        assignments.peers.insert(IdBuf::new("n9"), impostor.into());
         assignments.tunnel_secrets.insert(1, Arc::new(vec![5; 32].into()));
         let mesh = wireguard_mesh(&assignments);
         let keys = |id: &str| mesh.peers.iter().find(|peer| peer.id == id).unwrap().keys.clone();
@@ -487,7 +491,7 @@ pub(crate) mod tests {
             (keys("n2")[0].public.bytes(), keys("n9")[0].public.bytes()),
             (&[2; 32], &[9; 32])
         );
-        let table = network_table(&assignments, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         let node_address: Ipv4Addr = "10.0.1.9".parse().unwrap();
         assert!(table.endpoints.iter().all(|endpoint| endpoint.node_address == node_address));
     }
@@ -497,7 +501,7 @@ pub(crate) mod tests {
         let (assignments, mut network) = fixture();
         network.node_address.clear();
         assert!(matches!(
-            network_table(&assignments, &network, "n1"),
+            network_table(&assignments, &network, Id::new("n1")),
             Err(PlanError::NoNodeAddress(_))
         ));
     }
@@ -517,7 +521,7 @@ pub(crate) mod tests {
             ..PortConfig::default()
         };
         endpoint.ports = vec![port("127.0.0.1"), port("nowhere")];
-        let table = network_table(&assignments, &network, "n1").unwrap();
+        let table = network_table(&assignments, &network, Id::new("n1")).unwrap();
         let service = &table.vips[0];
         assert!(service.backends.is_sorted());
         assert_eq!(

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Network, Task};
 use tokio::sync::watch;
 
 use super::{ApplyError, NetworksError};
@@ -19,17 +21,17 @@ pub(super) const NETWORK_TIMEOUT: Duration = Duration::from_secs(30);
 /// or the error, which every task that waits for the network reports.
 pub type ApplyResult = Result<Vec<Ipv4Net>, Arc<ApplyError>>;
 
-/// Status of each network and the tasks that reference it. Networks are identified by ID.
+/// Status of each network and the tasks that reference it.
 #[derive(Debug, Default)]
 pub struct NetworkRefs {
-    outcomes: watch::Sender<BTreeMap<String, ApplyResult>>,
+    outcomes: watch::Sender<BTreeMap<IdBuf<Network>, ApplyResult>>,
     /// Referenced networks by task ID. A referenced network is never removed.
-    task_refs: Mutex<HashMap<String, BTreeSet<String>>>,
+    task_refs: Mutex<HashMap<IdBuf<Task>, BTreeSet<IdBuf<Network>>>>,
 }
 
 impl NetworkRefs {
     /// Records the result of the latest attempt to apply a network.
-    pub fn set_result(&self, id: &str, outcome: ApplyResult) {
+    pub fn set_result(&self, id: &Id<Network>, outcome: ApplyResult) {
         // Waiting tasks are woken only if the subnets change. They read the error when they time
         // out.
         let subnets = outcome.as_ref().ok().cloned();
@@ -40,27 +42,27 @@ impl NetworkRefs {
     }
 
     /// Returns the status of every network that is or should be up.
-    pub fn outcomes(&self) -> BTreeMap<String, ApplyResult> {
+    pub fn outcomes(&self) -> BTreeMap<IdBuf<Network>, ApplyResult> {
         self.outcomes.borrow().clone()
     }
 
     /// Adds references from a task to the networks, keeping its existing references.
-    pub fn acquire(&self, task: &str, ids: &BTreeSet<String>) {
+    pub fn acquire(&self, task: &Id<Task>, ids: &BTreeSet<IdBuf<Network>>) {
         self.task_refs.lock().entry(task.to_owned()).or_default().extend(ids.iter().cloned());
     }
 
     /// Replaces a task's references. Returns whether they changed.
-    pub fn replace(&self, task: &str, ids: BTreeSet<String>) -> bool {
+    pub fn replace(&self, task: &Id<Task>, ids: BTreeSet<IdBuf<Network>>) -> bool {
         self.task_refs.lock().insert(task.to_owned(), ids.clone()) != Some(ids)
     }
 
     /// Removes all references held by a task.
-    pub fn release(&self, task: &str) {
+    pub fn release(&self, task: &Id<Task>) {
         self.task_refs.lock().remove(task);
     }
 
     /// Marks a network as down if no task references it. Returns whether the network may be removed.
-    pub fn try_mark_removed(&self, id: &str) -> bool {
+    pub fn try_mark_removed(&self, id: &Id<Network>) -> bool {
         let in_use = self.task_refs.lock();
         let is_unused = !in_use.values().any(|ids| ids.contains(id));
         if is_unused {
@@ -72,7 +74,7 @@ impl NetworkRefs {
     /// Waits until every network is up and contains the attachment's address, which may require a subnet expansion.
     pub async fn wait_ready(
         &self,
-        attachments: &[(String, Ipv4Addr)],
+        attachments: &[(IdBuf<Network>, Ipv4Addr)],
     ) -> Result<(), NetworksError> {
         let mut outcomes = self.outcomes.subscribe();
         let all_up = outcomes
@@ -83,7 +85,8 @@ impl NetworkRefs {
 
         let outcomes = self.outcomes.borrow();
         let down = attachments.iter().find(|attachment| !is_up(&outcomes, attachment));
-        let (network, address) = down.cloned().unwrap_or((String::new(), Ipv4Addr::UNSPECIFIED));
+        // The last network may have come up just after the timeout.
+        let Some((network, address)) = down.cloned() else { return Ok(()) };
         Err(match outcomes.get(&network) {
             Some(Err(error)) => NetworksError::Apply { network, error: error.clone() },
             Some(Ok(_)) => NetworksError::AddressOutsideSubnets { network, address },
@@ -93,8 +96,8 @@ impl NetworkRefs {
 }
 
 fn is_up(
-    outcomes: &BTreeMap<String, ApplyResult>,
-    (network, address): &(String, Ipv4Addr),
+    outcomes: &BTreeMap<IdBuf<Network>, ApplyResult>,
+    (network, address): &(IdBuf<Network>, Ipv4Addr),
 ) -> bool {
     let Some(Ok(subnets)) = outcomes.get(network) else { return false };
     subnets.is_empty() || subnets.iter().any(|subnet| subnet.contains(address))
@@ -104,8 +107,10 @@ fn is_up(
 mod tests {
     use super::*;
 
-    fn fixture() -> (BTreeSet<String>, [(String, Ipv4Addr); 1]) {
-        (BTreeSet::from(["n1".to_owned()]), [("n1".to_owned(), Ipv4Addr::new(10, 0, 1, 5))])
+    type Attachment = (IdBuf<Network>, Ipv4Addr);
+
+    fn fixture() -> (BTreeSet<IdBuf<Network>>, [Attachment; 1]) {
+        (BTreeSet::from([IdBuf::new("n1")]), [(IdBuf::new("n1"), Ipv4Addr::new(10, 0, 1, 5))])
     }
 
     fn up() -> ApplyResult {
@@ -115,24 +120,24 @@ mod tests {
     #[test]
     fn referenced_network_is_not_removed() {
         let (refs, (ids, _)) = (NetworkRefs::default(), fixture());
-        refs.set_result("n1", up());
-        refs.acquire("t1", &ids);
-        assert!(!refs.try_mark_removed("n1"));
-        assert_eq!(refs.outcomes().remove("n1").unwrap().unwrap(), up().unwrap());
-        refs.release("t1");
-        assert!(refs.try_mark_removed("n1"));
+        refs.set_result(Id::new("n1"), up());
+        refs.acquire(Id::new("t1"), &ids);
+        assert!(!refs.try_mark_removed(Id::new("n1")));
+        assert_eq!(refs.outcomes().remove(Id::new("n1")).unwrap().unwrap(), up().unwrap());
+        refs.release(Id::new("t1"));
+        assert!(refs.try_mark_removed(Id::new("n1")));
     }
 
     #[tokio::test(start_paused = true)]
     async fn task_waits_for_removed_network_to_be_recreated() {
         let (refs, (ids, attachments)) = (NetworkRefs::default(), fixture());
-        refs.set_result("n1", up());
+        refs.set_result(Id::new("n1"), up());
         // A new task references the network while it is being removed.
-        assert!(refs.try_mark_removed("n1"));
-        refs.acquire("t2", &ids);
+        assert!(refs.try_mark_removed(Id::new("n1")));
+        refs.acquire(Id::new("t2"), &ids);
         let early = tokio::time::timeout(Duration::from_secs(1), refs.wait_ready(&attachments));
         assert!(early.await.is_err());
-        refs.set_result("n1", up());
+        refs.set_result(Id::new("n1"), up());
         refs.wait_ready(&attachments).await.unwrap();
     }
 }

@@ -1,5 +1,8 @@
 //! Inspects this node's networks for `swarmctl doctor`.
 
+use swarm_api::id::Id;
+use swarm_api::{Network, Task};
+
 use super::{Networks, NetworksError};
 use crate::assignment::Assignments;
 
@@ -45,14 +48,14 @@ impl Networks {
     /// Runs `work` on a thread in a task's network namespace.
     pub async fn run_in_sandbox<T: Send + 'static>(
         &self,
-        task_id: &str,
+        task_id: &Id<Task>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, NetworksError> {
         Ok(self.shared.net.run_in_sandbox(task_id, work).await?)
     }
 }
 
-fn describe_network(assignments: &Assignments, id: &str) -> String {
-    let name = assignments.networks.get(id).map_or(id, |network| &network.name);
+fn describe_network(assignments: &Assignments, id: &Id<Network>) -> String {
+    let name = assignments.networks.get(id).map_or(id.as_str(), |network| &network.name);
     format!("network {name}")
 }

@@ -9,6 +9,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_api::Task;
+use swarm_api::id::Id;
 use swarm_engine::Engine;
 use swarm_overlay_net::NetError;
 use swarm_overlay_net::netlink::sock_diag::{self, TcpSocket, TcpState};
@@ -31,7 +33,7 @@ const REUSED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn wait_until_served(
     networks: &Networks,
     engine: &Engine,
-    task_id: &str,
+    task_id: &Id<Task>,
     container_id: &str,
     grace_period: Duration,
 ) {

@@ -26,9 +26,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use swarm_api::defaults::STOP_GRACE_PERIOD;
+use swarm_api::id::IdBuf;
 use swarm_api::{
-    ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, PublishMode, Task, Userns,
-    sanitize, stack,
+    ContainerStatus, Network, NetworkAttachment, Node, NodeDescription, PortConfig, PublishMode,
+    Task, Userns, sanitize, stack,
 };
 use swarm_disk::InsufficientSpace;
 use swarm_engine::spec::RemoveVolumes;
@@ -46,7 +47,7 @@ use crate::networks::drain::DrainWaiter;
 use crate::networks::interface::interfaces;
 use crate::networks::plan;
 use crate::networks::requests::wait_until_served;
-use crate::networks::{HostNetwork, Networks, NetworksError, SandboxSpec};
+use crate::networks::{HostNetwork, NetworkAddress, Networks, NetworksError, SandboxSpec};
 use crate::tasks::controller::{Controller, Executor, Exit, StepError, desired_networks};
 use crate::tasks::lease::Lease;
 use crate::tasks::limit::ConcurrencyLimit;
@@ -66,7 +67,7 @@ pub struct NodeContext {
     pub networks: Networks,
     pub fetcher: Fetcher,
     pub node_info: NodeInfo,
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub drain: DrainWaiter,
     pub lease: Lease,
@@ -184,7 +185,7 @@ impl Controller for ContainerController {
 
     fn release_networks(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
-            let remove = || self.node.networks.remove_sandbox(&self.task.id);
+            let remove = || self.node.networks.remove_sandbox(self.task.id());
             self.node.remove_limit.run(remove).await.map_err(fatal)
         })
     }
@@ -310,7 +311,7 @@ impl Controller for ContainerController {
         })
     }
 
-    fn allocated_addresses(&self) -> Vec<(String, Ipv4Addr)> {
+    fn allocated_addresses(&self) -> Vec<(IdBuf<Network>, Ipv4Addr)> {
         self.node.networks.instance_addresses(&self.task)
     }
 
@@ -355,7 +356,7 @@ impl ContainerController {
         let grace = container.spec().stop_grace.unwrap_or(STOP_GRACE_PERIOD);
         node.drain.wait(&Task { networks, ..self.task.clone() }, grace).await;
         self.connections().wait_until_quiet().await;
-        wait_until_served(&node.networks, &node.engine, &self.task.id, &container.id, grace).await;
+        wait_until_served(&node.networks, &node.engine, self.task.id(), &container.id, grace).await;
     }
 
     /// Returns the ports that the task's service publishes.
@@ -372,7 +373,7 @@ impl ContainerController {
     }
 
     fn connections(&self) -> ConnectionMonitor<'_> {
-        ConnectionMonitor::new(&self.node.networks, &self.task.id)
+        ConnectionMonitor::new(&self.node.networks, self.task.id())
     }
 
     /// Stops the container with its configured hooks, signal and grace period.
@@ -388,11 +389,11 @@ impl ContainerController {
     }
 
     fn has_sandbox(&self) -> bool {
-        !matches!(self.first_network_target(), "host" | "none") && !self.joins_network()
+        !matches!(self.first_network_target(), Some("host" | "none")) && !self.joins_network()
     }
 
-    fn first_network_target(&self) -> &str {
-        self.network_targets().next().unwrap_or_default()
+    fn first_network_target(&self) -> Option<&str> {
+        self.network_targets().next()
     }
 
     /// Returns the networks named in the task spec, including `host`, `none` and `bridge`.
@@ -415,12 +416,12 @@ impl ContainerController {
             // Do not publish the ports before the container starts, because the previous task may still hold them.
             host_ports: if self.is_running() { self.requested_host_ports() } else { Vec::new() },
             proxy_protocol_ports: self.proxy_protocol_ports(),
-            stack: stack::namespace(self.task.service_annotations.as_ref()).to_owned(),
+            stack: spec::non_empty(stack::namespace(self.task.service_annotations.as_ref())),
             dns: self.container_spec()?.dns.clone().unwrap_or_default(),
             resumed,
         };
 
-        let sandbox = self.node.networks.ensure_sandbox(&self.task.id, spec).await;
+        let sandbox = self.node.networks.ensure_sandbox(self.task.id(), spec).await;
         let sandbox = sandbox.map_err(|error| match error {
             NetworksError::Sandbox(SandboxError::Net(NetError::UserNamespace(_))) => {
                 CreateError::UserNamespace(error.to_string())
@@ -439,7 +440,7 @@ impl ContainerController {
             return Ok(());
         }
 
-        let sandbox = self.node.networks.publish_ports(&self.task.id, &ports).await;
+        let sandbox = self.node.networks.publish_ports(self.task.id(), &ports).await;
         self.record_ports(&sandbox.map_err(fatal)?.host_ports);
         Ok(())
     }
@@ -458,15 +459,16 @@ impl ContainerController {
     }
 
     /// Returns the task's network IDs, each with its address unless this node allocates it.
-    fn attachments(&self) -> Result<Vec<(String, Option<Ipv4Addr>)>, StepError> {
+    fn attachments(&self) -> Result<Vec<NetworkAddress>, StepError> {
         let mut attachments = Vec::new();
-        for NetworkAttachment { network_id, address, .. } in self.networks() {
+        for network in self.networks() {
+            let address = &network.address;
             let parsed = match address.parse() {
                 Ok(parsed) => Some(parsed),
                 Err(_) if address.is_empty() => None,
                 Err(_) => return Err(fatal(format!("invalid address \"{address}\""))),
             };
-            attachments.push((network_id, parsed));
+            attachments.push((network.network_id().to_owned(), parsed));
         }
         Ok(attachments)
     }
@@ -477,7 +479,7 @@ impl ContainerController {
         if self.network_targets().any(|target| target == DEFAULT_NETWORK_NAME) {
             return Some(AddressRequest::Dynamic);
         }
-        if self.first_network_target() == "none" {
+        if self.first_network_target() == Some("none") {
             return None;
         }
 

@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use swarm_api::{ContainerStatus, NetworkAttachment, NodeDescription, PortConfig, Task};
+use swarm_api::id::IdBuf;
+use swarm_api::{ContainerStatus, Network, NetworkAttachment, NodeDescription, PortConfig, Task};
 use tokio::sync::watch;
 
 /// Exit status of a container.
@@ -89,7 +90,7 @@ pub trait Controller: Send + Sync + 'static {
         Box::pin(async move { None })
     }
     /// Returns the addresses that this node has allocated for the task, each with its network ID.
-    fn allocated_addresses(&self) -> Vec<(String, std::net::Ipv4Addr)> {
+    fn allocated_addresses(&self) -> Vec<(IdBuf<Network>, std::net::Ipv4Addr)> {
         Vec::new()
     }
     /// Returns the named volumes that `prepare` created empty.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prost::Message;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{RejectedStatus, Task, TaskState, TaskStatus, TaskStatusUpdate};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::{Instant, timeout};
@@ -59,10 +60,12 @@ impl Batch {
         let mut problems = self.status_queue.shared.problems.lock();
         problems.failing = None;
         for update in self.updates.drain(..) {
-            problems.rejected.remove(&update.task_id);
+            problems.rejected.remove(update.task_id());
         }
 
-        for RejectedStatus { task_id, reason } in rejected {
+        for status in rejected {
+            let task_id = status.task_id().to_owned();
+            let reason = status.reason;
             tracing::warn!(task = %task_id, %reason, "managers rejected task status");
             problems.rejected.insert(task_id, reason);
         }
@@ -82,11 +85,11 @@ impl Drop for Batch {
 
 struct Shared {
     /// All tasks on this node with their latest status.
-    tasks: Mutex<BTreeMap<String, Arc<Task>>>,
+    tasks: Mutex<BTreeMap<IdBuf<Task>, Arc<Task>>>,
     /// Statuses that have not been sent yet, by task ID.
-    pending: Mutex<BTreeMap<String, TaskStatus>>,
+    pending: Mutex<BTreeMap<IdBuf<Task>, TaskStatus>>,
     /// IDs of the tasks whose latest status is pending or in flight. Also notifies of every pushed status.
-    undelivered: watch::Sender<BTreeSet<String>>,
+    undelivered: watch::Sender<BTreeSet<IdBuf<Task>>>,
     changes: broadcast::Sender<StatusChange>,
     status_available: Notify,
     store: TaskStore,
@@ -99,7 +102,7 @@ pub struct DeliveryProblems {
     /// Time of the first of the current consecutive failed calls, and the most recent error.
     pub failing: Option<(Instant, String)>,
     /// Rejection reason by task ID, for tasks with a rejected latest status.
-    pub rejected: BTreeMap<String, String>,
+    pub rejected: BTreeMap<IdBuf<Task>, String>,
 }
 
 impl StatusQueue {
@@ -120,7 +123,7 @@ impl StatusQueue {
     /// Replaces the status of a task in memory only. It is neither stored nor sent.
     pub fn record(&self, task: &Task, status: TaskStatus) {
         let current = Arc::new(Task { status: Some(status), ..task.clone() });
-        let previous = self.shared.tasks.lock().insert(task.id.clone(), current.clone());
+        let previous = self.shared.tasks.lock().insert(task.id().to_owned(), current.clone());
         if let Some(previous) = previous
             && previous.state() != current.state()
         {
@@ -136,15 +139,15 @@ impl StatusQueue {
         self.record(task, status.clone());
 
         let mut pending = self.shared.pending.lock();
-        pending.insert(task.id.clone(), status);
+        pending.insert(task.id().to_owned(), status);
         self.shared.undelivered.send_modify(|ids| {
-            ids.insert(task.id.clone());
+            ids.insert(task.id().to_owned());
         });
         self.shared.status_available.notify_one();
     }
 
     /// Removes a task that no longer exists on this node.
-    pub fn remove(&self, task_id: &str) {
+    pub fn remove(&self, task_id: &Id<Task>) {
         self.shared.store.remove(task_id);
         self.shared.tasks.lock().remove(task_id);
         // Wake `wait_terminated` and `wait_for_burst`.
@@ -152,18 +155,18 @@ impl StatusQueue {
     }
 
     /// Waits until the managers have accepted or rejected the latest status of a task.
-    pub async fn wait_delivered(&self, task_id: &str) {
+    pub async fn wait_delivered(&self, task_id: &Id<Task>) {
         // The channel cannot close, because `self` holds the sender.
         let _ = self.shared.undelivered.subscribe().wait_for(|ids| !ids.contains(task_id)).await;
     }
 
     /// Waits until a task has terminated or does not exist on this node.
-    pub async fn wait_terminated(&self, task_id: &str) {
+    pub async fn wait_terminated(&self, task_id: &Id<Task>) {
         let mut changes = self.shared.undelivered.subscribe();
         while self.is_live(task_id) && changes.changed().await.is_ok() {}
     }
 
-    fn is_live(&self, task_id: &str) -> bool {
+    fn is_live(&self, task_id: &Id<Task>) -> bool {
         self.shared.tasks.lock().get(task_id).is_some_and(|task| !task.is_terminal())
     }
 
@@ -219,8 +222,8 @@ impl StatusQueue {
     fn mark_delivered(&self, updates: &[TaskStatusUpdate]) {
         let pending = self.shared.pending.lock();
         self.shared.undelivered.send_modify(|ids| {
-            for update in updates.iter().filter(|update| !pending.contains_key(&update.task_id)) {
-                ids.remove(&update.task_id);
+            for update in updates.iter().filter(|update| !pending.contains_key(update.task_id())) {
+                ids.remove(update.task_id());
             }
         });
     }
@@ -229,8 +232,9 @@ impl StatusQueue {
     fn requeue(&self, updates: Vec<TaskStatusUpdate>) {
         let mut pending = self.shared.pending.lock();
         for update in updates {
+            let task_id = update.task_id().to_owned();
             if let Some(status) = update.status {
-                pending.entry(update.task_id).or_insert(status);
+                pending.entry(task_id).or_insert(status);
             }
         }
         self.shared.status_available.notify_one();
@@ -247,7 +251,7 @@ impl StatusQueue {
                 break;
             }
             let (task_id, status) = next.remove_entry();
-            updates.push(TaskStatusUpdate { task_id, status: Some(status) });
+            updates.push(TaskStatusUpdate { task_id: task_id.into(), status: Some(status) });
         }
 
         updates
@@ -273,7 +277,7 @@ mod tests {
         assert_eq!(batch.updates().len(), 1);
         assert_eq!(batch.updates()[0].status.as_ref().unwrap().state(), TaskState::Preparing);
         assert_eq!(status_queue.tasks()[0].state(), TaskState::Preparing);
-        status_queue.remove("t1");
+        status_queue.remove(Id::new("t1"));
         assert!(status_queue.tasks().is_empty());
     }
 
@@ -347,7 +351,7 @@ mod tests {
         let rejected = RejectedStatus { task_id: "t1".into(), reason: "too large".into() };
         status_queue.take_batch().await.complete(vec![rejected]);
         assert!(status_queue.problems().failing.is_none());
-        assert_eq!(status_queue.problems().rejected["t1"], "too large");
+        assert_eq!(status_queue.problems().rejected[Id::new("t1")], "too large");
         status_queue.push(&task, status(TaskState::Running));
         status_queue.take_batch().await.complete(Vec::new());
         assert!(status_queue.problems().rejected.is_empty());

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use prost::Message;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{Task, TaskStatus};
 use swarm_disk::is_full;
 
@@ -44,7 +45,7 @@ struct Queue {
 }
 
 /// Latest pending change, by task ID.
-type Changes = BTreeMap<String, RecordChange>;
+type Changes = BTreeMap<IdBuf<Task>, RecordChange>;
 
 enum RecordChange {
     Write(Vec<u8>),
@@ -70,11 +71,11 @@ impl TaskStore {
     /// Queues a write of the task with its latest status.
     pub fn save(&self, task: &Task, status: &TaskStatus) {
         let entry = Task { status: Some(status.clone()), ..task.clone() };
-        self.enqueue(&task.id, RecordChange::Write(entry.encode_to_vec()));
+        self.enqueue(task.id(), RecordChange::Write(entry.encode_to_vec()));
     }
 
     /// Queues the deletion of a task's record.
-    pub fn remove(&self, task_id: &str) {
+    pub fn remove(&self, task_id: &Id<Task>) {
         self.enqueue(task_id, RecordChange::Delete);
     }
 
@@ -120,7 +121,7 @@ impl TaskStore {
         }
     }
 
-    fn enqueue(&self, task_id: &str, change: RecordChange) {
+    fn enqueue(&self, task_id: &Id<Task>, change: RecordChange) {
         self.writer.shared.queue.lock().changes.insert(task_id.to_owned(), change);
         self.writer.shared.changed.notify_all();
     }
@@ -191,7 +192,7 @@ impl Shared {
         remaining
     }
 
-    fn write_one(&self, task_id: &str, change: &RecordChange) -> io::Result<()> {
+    fn write_one(&self, task_id: &Id<Task>, change: &RecordChange) -> io::Result<()> {
         let path = self.dir.join(format!("{task_id}.task"));
         match change {
             RecordChange::Write(bytes) => swarm_disk::write_atomic(&path, 0o600, bytes).map(drop),
@@ -205,7 +206,10 @@ impl Shared {
 
 /// Calls `write` for each change and returns the changes for which it returned `false`. Deletions are applied first,
 /// because they free space.
-fn write_each(changes: Changes, mut write: impl FnMut(&str, &RecordChange) -> bool) -> Changes {
+fn write_each(
+    changes: Changes,
+    mut write: impl FnMut(&Id<Task>, &RecordChange) -> bool,
+) -> Changes {
     let (deletions, writes): (Changes, Changes) =
         changes.into_iter().partition(|(_, change)| matches!(change, RecordChange::Delete));
 
@@ -263,7 +267,7 @@ mod tests {
         let loaded = store.load_tasks().unwrap();
         assert_eq!(loaded.len(), 1);
         assert_eq!(loaded[0].state(), TaskState::Running);
-        store.remove("t1");
+        store.remove(Id::new("t1"));
         assert!(store.load_tasks().unwrap().is_empty());
     }
 
@@ -319,14 +323,14 @@ mod tests {
 
     #[test]
     fn failed_write_does_not_block_deletion() {
-        let record = |id: &str| (id.to_owned(), RecordChange::Write(vec![1]));
-        let changes = [record("t1"), ("t2".to_owned(), RecordChange::Delete), record("t3")];
+        let record = |id: &str| (IdBuf::new(id), RecordChange::Write(vec![1]));
+        let changes = [record("t1"), (IdBuf::new("t2"), RecordChange::Delete), record("t3")];
         let mut attempted = Vec::new();
         let remaining = write_each(changes.into(), |id, _| {
-            attempted.push(id.to_owned());
-            id != "t1"
+            attempted.push(id.to_string());
+            id != Id::new("t1")
         });
         assert_eq!(attempted, ["t2", "t1", "t3"]);
-        assert_eq!(remaining.into_keys().collect::<Vec<_>>(), ["t1"]);
+        assert_eq!(remaining.into_keys().collect::<Vec<_>>(), [Id::new("t1")]);
     }
 }

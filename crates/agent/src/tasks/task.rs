@@ -136,7 +136,7 @@ impl TaskActor {
         let is_active = self.is_active();
         tokio::select! {
             () = self.cancel.cancelled() => {}
-            () = self.gate.wait_released(&self.task.id), if is_active => {}
+            () = self.gate.wait_released(self.task.id()), if is_active => {}
             _ = self.commands.changed() => {}
         }
     }
@@ -147,7 +147,7 @@ impl TaskActor {
     }
 
     fn must_stop_for_host(&self) -> bool {
-        self.is_active() && self.gate.is_released(&self.task.id)
+        self.is_active() && self.gate.is_released(self.task.id())
     }
 
     /// Removes the task from load balancing and stops it, because the host is shutting down.
@@ -158,7 +158,7 @@ impl TaskActor {
 
         let stop = async {
             // The drain covers only the changes that the managers have already stored.
-            let delivered = self.status_queue.wait_delivered(&self.task.id);
+            let delivered = self.status_queue.wait_delivered(self.task.id());
             let _ = tokio::time::timeout(STOPPING_REPORT_TIMEOUT, delivered).await;
             self.controller.shutdown().await?;
             if was_running { self.controller.wait().await.map(Some) } else { Ok(None) }
@@ -376,7 +376,7 @@ impl TaskActor {
         // Cloned, because the other branches borrow `self` mutably.
         let cancel = self.cancel.clone();
         let gate = self.gate.clone();
-        let id = self.task.id.clone();
+        let id = self.task.id().to_owned();
         tokio::pin!(future);
 
         loop {
@@ -498,7 +498,7 @@ impl TaskActor {
         }
         self.status.host_ports = self.controller.host_ports().await;
         for (network_id, address) in self.controller.allocated_addresses() {
-            self.status.allocated_addresses.insert(network_id, address.to_string());
+            self.status.allocated_addresses.insert(network_id.into(), address.to_string());
         }
     }
 

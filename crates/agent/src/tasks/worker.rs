@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use swarm_api::Task;
+use swarm_api::id::IdBuf;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,7 @@ use crate::tasks::task::{TaskActor, TaskCommand};
 pub struct Worker {
     executor: Arc<dyn Executor>,
     status_queue: StatusQueue,
-    commands: HashMap<String, watch::Sender<TaskCommand>>,
+    commands: HashMap<IdBuf<Task>, watch::Sender<TaskCommand>>,
     actors: JoinSet<ActorExit>,
     gate: ShutdownGate,
     cancel: CancellationToken,
@@ -29,7 +30,7 @@ pub struct Worker {
 
 /// Result of an actor that has exited.
 struct ActorExit {
-    task_id: String,
+    task_id: IdBuf<Task>,
     /// Whether the task was removed. If `false`, the daemon is stopping.
     removed: bool,
 }
@@ -81,7 +82,7 @@ impl Worker {
     /// Starts, updates and removes actors so that they match the assigned tasks.
     fn sync(&mut self, assignments: &Assignments) {
         for task in assignments.tasks.values() {
-            match self.commands.get(&task.id) {
+            match self.commands.get(task.id()) {
                 Some(commands) => {
                     commands.send_if_modified(|command| update_command(command, task));
                 }
@@ -101,7 +102,7 @@ impl Worker {
     }
 
     fn spawn(&mut self, task: Task) {
-        let id = task.id.clone();
+        let id = task.id().to_owned();
         let (commands, receiver) = watch::channel(TaskCommand::Run(Box::new(task.clone())));
         self.commands.insert(id.clone(), commands);
 

@@ -70,7 +70,10 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
         let prune = prune(operation, repository, retention);
         if operation.is_finalizing() {
             // The operation ends before the pruning does, so the next backup reports the error.
-            operation.report_warning(&previous_error.unwrap_or_default());
+            match previous_error {
+                Some(error) => operation.report_warning(&error),
+                None => operation.clear_warning(),
+            }
             let volume = operation.name().to_owned();
             follow_up = Some(prune_after_operation(prune, volume, access).boxed());
         } else if let Err(error) = prune.await {

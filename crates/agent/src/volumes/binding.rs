@@ -82,19 +82,20 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
 
     // Without assignments, the disk is authoritative, so that tasks can resume while no manager is reachable.
     let live = context.live_assignments().unwrap_or_default();
-    let volume = live.volumes.get(&binding.volume_id).and_then(|assigned| assigned.volume.as_ref());
+    let volume =
+        live.volumes.get(binding.volume_id()).and_then(|assigned| assigned.volume.as_ref());
     if let Some(wait) = volume.and_then(|volume| check_assignment(volume, binding)) {
         return Some(wait);
     }
 
     let Err(error) = access else { return None };
     context.rescan.notify_one();
-    if let Some(reconcile_error) = context.errors.borrow().get(name) {
+    if let Some(reconcile_error) = context.errors.borrow().get(&Some(name.clone())) {
         return Some(Wait::Blocked(format!("waiting for volume {name}: {reconcile_error}")));
     }
 
     let is_expected = volume.is_some_and(|volume| {
-        volume.node_id == context.node_id && volume.condition() != VolumeCondition::Missing
+        volume.node_id() == Some(&context.node_id) && volume.condition() != VolumeCondition::Missing
     });
     Some(match error {
         EngineError::WrongCopy(_) | EngineError::VolumeFenced(_) if is_expected => Wait::Activation,

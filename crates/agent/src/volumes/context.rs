@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use swarm_api::BackupRepository;
+use swarm_api::id::IdBuf;
+use swarm_api::{BackupRepository, Node};
 use swarm_ca::Credentials;
 use swarm_engine::Engine;
 use tokio::sync::{Notify, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, watch};
@@ -18,8 +19,12 @@ const MAX_TRANSFERS: usize = 4;
 /// Maximum number of concurrent backups, restores and verifications. Each can use all CPUs.
 const MAX_BACKUP_JOBS: usize = 2;
 
+/// Error messages by volume name. `None` stands for errors that concern no active copy.
+pub type ReconcileErrors = BTreeMap<Option<String>, String>;
+
 /// Inputs of the volume components.
 pub struct VolumesConfig {
+    pub node_id: IdBuf<Node>,
     pub engine: Engine,
     pub credentials: Credentials,
     /// Path to the `swarmd-volume` binary.
@@ -40,12 +45,12 @@ pub struct RepositoryAccess {
 pub struct Context {
     pub engine: Engine,
     pub credentials: Credentials,
-    pub node_id: String,
+    pub node_id: IdBuf<Node>,
     pub program: PathBuf,
     pub assignments: watch::Receiver<Option<Arc<Assignments>>>,
     pub reports: Reports,
-    /// Errors of the last reconciliation, by volume name.
-    pub errors: watch::Sender<BTreeMap<String, String>>,
+    /// Errors of the last reconciliation.
+    pub errors: watch::Sender<ReconcileErrors>,
     /// Notified when an operation has ended, so that the sizes of managed volumes are measured again.
     pub operation_ended: watch::Sender<()>,
     /// Notified when a task does not find its copy, which may have been deleted from the disk.
@@ -58,9 +63,9 @@ pub struct Context {
 
 impl Context {
     pub fn new(config: VolumesConfig) -> Self {
-        let VolumesConfig { engine, credentials, program, assignments } = config;
+        let VolumesConfig { node_id, engine, credentials, program, assignments } = config;
         Self {
-            node_id: credentials.identity().node_id.clone(),
+            node_id,
             engine,
             credentials,
             program,
@@ -77,7 +82,7 @@ impl Context {
 
     /// Returns the latest assignments that a manager has sent. The empty set of a removed node does not count.
     pub fn live_assignments(&self) -> Option<Arc<Assignments>> {
-        self.assignments.borrow().clone().filter(|assignments| !assignments.session_id.is_empty())
+        self.assignments.borrow().clone().filter(|assignments| assignments.session_id.is_some())
     }
 
     /// Waits until no other job of this node uses the repository and the number of jobs is below the limit.

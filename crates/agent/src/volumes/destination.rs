@@ -36,7 +36,7 @@ pub async fn run(operation: &Operation) -> Result<(), JobError> {
         operation.seal().await?;
     }
 
-    operation.report_warning("");
+    operation.clear_warning();
     operation.report_stage(VolumeStage::Finished);
     Ok(())
 }
@@ -83,7 +83,7 @@ async fn receive(
         loop {
             match worker.next_event().await {
                 Event::Progress { done_bytes, total_bytes } => {
-                    operation.report_warning("");
+                    operation.clear_warning();
                     operation.report_bytes(done_bytes, total_bytes);
                 }
                 Event::Converged => {
@@ -111,8 +111,8 @@ async fn connect(
     writer: &mut OwnedWriteHalf,
 ) -> Status {
     let context = &operation.context;
-    let source_id = &operation.volume.node_id;
-    let peer = context.live_assignments().and_then(|live| live.peers.get(source_id).cloned());
+    let source_id = operation.volume.node_id();
+    let peer = context.live_assignments().and_then(|live| live.peers.get(source_id?).cloned());
     let Some(peer) = peer else { return Status::unavailable("the node's address is unknown") };
 
     let channel = match context.credentials.peer_channel(&peer.listen_addr, &peer.id) {

@@ -58,7 +58,7 @@ impl Operation {
     }
 
     pub fn key(&self) -> OperationKey {
-        OperationKey { volume_id: self.volume.id.clone(), operation_id: self.spec.id.clone() }
+        OperationKey { volume_id: self.volume.id().to_owned(), operation_id: self.spec.id.clone() }
     }
 
     /// Returns the volume's name.
@@ -68,7 +68,7 @@ impl Operation {
 
     /// Returns the phase in `assignments`, or `None` if the operation has ended.
     fn phase_in(&self, assignments: &Option<Arc<Assignments>>) -> Option<VolumePhase> {
-        let volume = assignments.as_ref()?.volumes.get(&self.volume.id)?.volume.as_ref()?;
+        let volume = assignments.as_ref()?.volumes.get(self.volume.id())?.volume.as_ref()?;
         let operation = volume.operation.as_ref()?;
         (operation.id == self.spec.id).then(|| operation.phase())
     }
@@ -101,9 +101,13 @@ impl Operation {
         });
     }
 
-    /// Reports an error that does not fail the operation. An empty message clears it.
+    /// Reports an error that does not fail the operation.
     pub fn report_warning(&self, message: &str) {
         self.report(|progress| progress.error = sanitize::error_message(&message));
+    }
+
+    pub fn clear_warning(&self) {
+        self.report(|progress| progress.error.clear());
     }
 
     pub fn report_backup(&self, backup: Backup) {

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api::id::Id;
 use swarm_api::object::Stored;
-use swarm_api::{Volume, VolumeCondition};
+use swarm_api::{Node, Volume, VolumeCondition};
 use swarm_engine::volume::{Copies, CopyId};
 use swarm_rpc::CopyState;
 
@@ -45,15 +46,16 @@ pub enum Action {
 }
 
 impl Action {
-    /// Returns the name of the volume that the action changes, or an empty string for a copy outside the namespace.
-    pub fn name(&self) -> &str {
+    /// Returns the name of the volume that the action changes, or `None` for a copy outside the
+    /// namespace.
+    pub fn name(&self) -> Option<&str> {
         match self {
             Self::Retire { name, .. }
             | Self::Promote { name, .. }
             | Self::Adopt { name, .. }
             | Self::Create { name, .. }
-            | Self::LiftFence { name, .. } => name,
-            Self::Delete(_) => "",
+            | Self::LiftFence { name, .. } => Some(name),
+            Self::Delete(_) => None,
         }
     }
 }
@@ -72,18 +74,24 @@ pub fn current_copy(volume: &Volume) -> CopyId {
     CopyId { volume_id: volume.id.clone(), generation: volume.generation }
 }
 
+/// Returns the ID of the volume with which a copy on the disk is stamped.
+fn volume_id_of(copy: &CopyId) -> &Id<Volume> {
+    Id::new(&copy.volume_id)
+}
+
 /// Returns the name of the volume's copies. Unlike [`Stored::name`], it remains set after the volume is removed.
 fn local_name(volume: &Volume) -> &str {
     volume.annotations.as_ref().map_or("", |annotations| &annotations.name)
 }
 
 /// Plans the changes on node `node_id`. `volumes` must be all of its assigned volumes, by ID.
-pub fn plan(node_id: &str, volumes: &BTreeMap<&str, &Volume>, copies: &Copies) -> Plan {
+pub fn plan(node_id: &Id<Node>, volumes: &BTreeMap<&Id<Volume>, &Volume>, copies: &Copies) -> Plan {
     let mut planner = Planner { node_id, volumes, copies, plan: Plan::default() };
 
     planner.plan_active_copies();
-    for volume in
-        volumes.values().filter(|volume| volume.node_id == node_id && !volume.pending_delete)
+    for volume in volumes
+        .values()
+        .filter(|volume| volume.node_id() == Some(node_id) && !volume.pending_delete)
     {
         planner.plan_current_copy(volume);
     }
@@ -93,8 +101,8 @@ pub fn plan(node_id: &str, volumes: &BTreeMap<&str, &Volume>, copies: &Copies) -
 }
 
 struct Planner<'a> {
-    node_id: &'a str,
-    volumes: &'a BTreeMap<&'a str, &'a Volume>,
+    node_id: &'a Id<Node>,
+    volumes: &'a BTreeMap<&'a Id<Volume>, &'a Volume>,
     copies: &'a Copies,
     plan: Plan,
 }
@@ -163,7 +171,7 @@ impl Planner<'_> {
     fn plan_deletions(&mut self) {
         let copies = self.copies;
         for id in copies.staged.keys() {
-            let volume = self.volumes.get(id.volume_id.as_str());
+            let volume = self.volumes.get(volume_id_of(id));
             if !volume.is_some_and(|volume| self.is_referenced(volume, id)) {
                 self.plan.actions.push(Action::Delete(id.clone()));
             }
@@ -171,7 +179,7 @@ impl Planner<'_> {
 
         for volume in self.volumes.values() {
             for copy in
-                volume.retained.iter().filter(|copy| copy.node_id == self.node_id && copy.expired)
+                volume.retained.iter().filter(|copy| copy.node_id() == self.node_id && copy.expired)
             {
                 let id = CopyId { volume_id: volume.id.clone(), generation: copy.generation };
                 if self.is_current(volume, &id) {
@@ -193,18 +201,18 @@ impl Planner<'_> {
 
     /// Returns the assigned volume to which the active copy `id` under `name` belongs.
     fn volume_of(&self, name: &str, id: &CopyId) -> Option<&Volume> {
-        self.volumes.get(id.volume_id.as_str()).copied().filter(|volume| local_name(volume) == name)
+        self.volumes.get(volume_id_of(id)).copied().filter(|volume| local_name(volume) == name)
     }
 
     fn is_current(&self, volume: &Volume, id: &CopyId) -> bool {
-        volume.node_id == self.node_id && volume.generation == id.generation
+        volume.node_id() == Some(self.node_id) && volume.generation == id.generation
     }
 
     fn is_retained(&self, volume: &Volume, id: &CopyId) -> bool {
         volume
             .retained
             .iter()
-            .any(|copy| copy.node_id == self.node_id && copy.generation == id.generation)
+            .any(|copy| copy.node_id() == self.node_id && copy.generation == id.generation)
     }
 
     fn is_outdated(&self, volume: &Volume, id: &CopyId) -> bool {

@@ -2,10 +2,10 @@
 //! after a node was down, or after a service was removed and created again.
 
 use swarm_api::Task;
-use swarm_api::object::TASK_LABEL;
 use swarm_engine::{ContainerState, WaitCondition};
 
 use super::context::Context;
+use crate::tasks::task_id_of;
 
 /// Waits until the predecessors of `task` have exited. `on_wait` receives a status message.
 pub async fn wait(context: &Context, task: &Task, mut on_wait: impl FnMut(String)) {
@@ -37,7 +37,7 @@ pub fn stopping_containers(context: &Context, volume: &str) -> Vec<ContainerStat
     let Some(assignments) = context.live_assignments() else { return Vec::new() };
     let mut users = context.engine.running_containers_using(volume);
     users.retain(|container| {
-        let task_id = container.task_labels().and_then(|labels| labels.get(TASK_LABEL));
+        let task_id = task_id_of(container);
         task_id.is_some_and(|id| assignments.tasks.get(id).is_none_or(|task| !task.should_run()))
     });
     users

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swarm_api::{VolumeAssignment, VolumeOperationKind};
+use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind};
 use swarm_engine::volume::CopyId;
 use swarm_engine::{ContainerAction, ContainerEvent, EngineError};
 use tokio::sync::broadcast;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, interval_at, sleep_until};
 
-use super::context::Context;
+use super::context::{Context, ReconcileErrors};
 use super::operation::Operation;
 use super::plan::{Action, plan};
 use super::report::OperationKey;
@@ -50,7 +50,7 @@ impl Reconciler {
         let mut changes = self.context.engine.volumes().subscribe_changes();
 
         // The assignments of the last pass. Setting this to `None` forces another pass.
-        let mut applied: Option<ById<VolumeAssignment>> = None;
+        let mut applied: Option<ById<Volume, VolumeAssignment>> = None;
         let mut retry = None;
         let mut rescans = interval_at(Instant::now() + RESCAN_INTERVAL, RESCAN_INTERVAL);
 
@@ -92,7 +92,7 @@ impl Reconciler {
     }
 
     /// Runs one pass. Returns `false` if it must be retried.
-    async fn reconcile(&mut self, assigned: &ById<VolumeAssignment>) -> bool {
+    async fn reconcile(&mut self, assigned: &ById<Volume, VolumeAssignment>) -> bool {
         self.sync_operations(assigned);
 
         let errors = self.apply_plan(assigned).await;
@@ -101,18 +101,17 @@ impl Reconciler {
         is_complete
     }
 
-    /// Plans and applies the changes. Returns the error messages by volume name. The empty name
-    /// stands for errors that concern no active copy.
-    async fn apply_plan(&self, assigned: &ById<VolumeAssignment>) -> BTreeMap<String, String> {
+    /// Plans and applies the changes.
+    async fn apply_plan(&self, assigned: &ById<Volume, VolumeAssignment>) -> ReconcileErrors {
         let copies = match self.context.engine.volumes().copies().await {
             Ok(copies) => copies,
-            Err(error) => return BTreeMap::from([(String::new(), error.to_string())]),
+            Err(error) => return BTreeMap::from([(None, error.to_string())]),
         };
 
         let volumes = assigned
             .values()
             .filter_map(|assigned| assigned.volume.as_ref())
-            .map(|volume| (volume.id.as_str(), volume))
+            .map(|volume| (volume.id(), volume))
             .collect();
         let plan = plan(&self.context.node_id, &volumes, &copies);
         self.context.reports.set_copies(plan.states);
@@ -120,8 +119,8 @@ impl Reconciler {
         let mut errors = BTreeMap::new();
         for action in plan.actions {
             // An action depends on the earlier ones for the same name.
-            let name = action.name().to_owned();
-            if !name.is_empty() && errors.contains_key(&name) {
+            let name = action.name().map(str::to_owned);
+            if name.is_some() && errors.contains_key(&name) {
                 continue;
             }
             if let Err(error) = apply(&self.context, action).await {
@@ -132,7 +131,7 @@ impl Reconciler {
     }
 
     /// Logs the errors that are new, and passes all of them to the waiting tasks.
-    fn publish_errors(&self, errors: BTreeMap<String, String>) {
+    fn publish_errors(&self, errors: ReconcileErrors) {
         self.context.errors.send_if_modified(|previous| {
             for (volume, error) in &errors {
                 if previous.get(volume) != Some(error) {
@@ -147,12 +146,12 @@ impl Reconciler {
     }
 
     /// Starts the jobs of new operations and aborts those of ended ones.
-    fn sync_operations(&mut self, assigned: &ById<VolumeAssignment>) {
+    fn sync_operations(&mut self, assigned: &ById<Volume, VolumeAssignment>) {
         let context = &self.context;
         let local: BTreeMap<_, _> = assigned
             .values()
             .filter_map(|assignment| Operation::new(context, assignment))
-            .filter(|operation| operation.spec.node_id == context.node_id)
+            .filter(|operation| operation.spec.node_id() == context.node_id)
             .map(|operation| (operation.key(), operation))
             .collect();
 

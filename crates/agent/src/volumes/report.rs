@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swarm_api::{LocalVolume, VolumeProgress, VolumeStage};
+use swarm_api::id::IdBuf;
+use swarm_api::{LocalVolume, Volume, VolumeProgress, VolumeStage};
 use swarm_engine::volume::CopyId;
 use swarm_rpc::node_volumes_client::NodeVolumesClient;
 use swarm_rpc::{CopyReport, CopyState, OperationReport, ReportVolumesRequest, VolumeInventory};
@@ -25,7 +26,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// Identity of an operation on one volume. Volumes that move together share the operation ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OperationKey {
-    pub volume_id: String,
+    pub volume_id: IdBuf<Volume>,
     pub operation_id: String,
 }
 
@@ -62,7 +63,7 @@ impl State {
         for (key, progress) in &self.operations {
             if *progress != sent.operations.get(key).cloned().unwrap_or_default() {
                 request.operations.push(OperationReport {
-                    volume_id: key.volume_id.clone(),
+                    volume_id: key.volume_id.to_string(),
                     operation_id: key.operation_id.clone(),
                     progress: Some(progress.clone()),
                 });
@@ -178,7 +179,7 @@ mod tests {
 
     #[test]
     fn reports_only_changes_and_prioritizes_stages() {
-        let key = OperationKey { volume_id: "v".into(), operation_id: "op".into() };
+        let key = OperationKey { volume_id: IdBuf::new("v"), operation_id: "op".into() };
         let id = CopyId { volume_id: "v".into(), generation: 1 };
         let sent = State {
             inventory: Some(Vec::new()),

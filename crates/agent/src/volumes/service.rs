@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
-use swarm_api::{VolumeOperationKind, sanitize};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Node, Volume, VolumeOperationKind, sanitize};
 use swarm_ca::Caller;
 use swarm_rpc::volume_data_server::VolumeData;
 use swarm_rpc::{ReadBackupsRequest, ReadBackupsResponse, VolumeChunk};
@@ -35,7 +36,7 @@ pub struct VolumeDataService {
     context: Arc<Context>,
     session: watch::Receiver<SessionState>,
     /// Cancels the outgoing transfer of each volume, by volume ID, so that a destination cannot start more than one.
-    transfers: Mutex<HashMap<String, CancellationToken>>,
+    transfers: Mutex<HashMap<IdBuf<Volume>, CancellationToken>>,
     listings: Semaphore,
 }
 
@@ -48,7 +49,7 @@ impl VolumeDataService {
     /// Waits for an assignment in which `caller` is the destination of the requested move from this node.
     async fn find_move(
         &self,
-        caller: &str,
+        caller: &Id<Node>,
         chunks: &mut Streaming<VolumeChunk>,
     ) -> Option<Operation> {
         let first = chunks.message().await.ok()??;
@@ -56,13 +57,13 @@ impl VolumeDataService {
 
         loop {
             let assigned = self.context.live_assignments().unwrap_or_default();
-            let assigned = assigned.volumes.get(&first.volume_id);
+            let assigned = assigned.volumes.get(Id::new(&first.volume_id));
             let operation = assigned.and_then(|assigned| Operation::new(&self.context, assigned));
             if let Some(operation) = operation
-                && operation.volume.node_id == self.context.node_id
+                && operation.volume.node_id() == Some(&self.context.node_id)
                 && operation.spec.kind() == VolumeOperationKind::Move
                 && operation.spec.id == first.operation_id
-                && operation.spec.node_id == caller
+                && operation.spec.node_id() == caller
             {
                 return Some(operation);
             }
@@ -71,7 +72,7 @@ impl VolumeDataService {
     }
 
     /// Cancels the previous transfer of the volume, and returns the token for the new one.
-    fn register_transfer(&self, volume_id: &str) -> CancellationToken {
+    fn register_transfer(&self, volume_id: &Id<Volume>) -> CancellationToken {
         let token = CancellationToken::new();
         let mut transfers = self.transfers.lock();
         transfers.retain(|_, token| !token.is_cancelled());
@@ -97,7 +98,7 @@ impl VolumeData for VolumeDataService {
             return Err(Status::permission_denied(message));
         };
 
-        let token = self.register_transfer(&operation.volume.id);
+        let token = self.register_transfer(operation.volume.id());
         let registration = token.clone().drop_guard();
         let chunks = source::send(operation, incoming, token).await?;
 
@@ -135,9 +136,9 @@ impl VolumeData for VolumeDataService {
     }
 }
 
-fn calling_node<T>(request: &Request<T>) -> Result<String, Status> {
+fn calling_node<T>(request: &Request<T>) -> Result<IdBuf<Node>, Status> {
     match request.extensions().get::<Caller>() {
-        Some(Caller::Node { node_id, .. }) => Ok(node_id.clone()),
+        Some(Caller::Node { node_id, .. }) => Ok(IdBuf::new(node_id)),
         _ => Err(Status::unauthenticated("only cluster members may call this method")),
     }
 }

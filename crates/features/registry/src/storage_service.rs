@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use swarm_agent::session_state::SessionState;
+use swarm_api::id::Id;
 use swarm_api::registry_content::{MAX_STORAGE_MESSAGE_SIZE, STORAGE_PATH};
 use swarm_api::{RegistryGarbage, TASK_LABEL, sanitize};
 use swarm_ca::Caller;
@@ -46,7 +47,9 @@ impl RegistryStorageService {
     /// Returns the message of a request from a manager.
     fn authorize<T>(&self, request: Request<T>) -> Result<T, Status> {
         let is_manager = match request.extensions().get::<Caller>() {
-            Some(Caller::Node { node_id, .. }) => self.session.borrow().is_manager(node_id),
+            Some(Caller::Node { node_id, .. }) => {
+                self.session.borrow().is_manager(Id::new(node_id))
+            }
             _ => false,
         };
         if !is_manager {

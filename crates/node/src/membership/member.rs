@@ -200,7 +200,7 @@ impl Member {
             NodeRole::Worker => host.manager_routes.reject_with(NOT_A_MANAGER),
         }
 
-        let peer = PeerService::new(&host.engine, agent, managers.local_node_id());
+        let peer = PeerService::new(&host.engine, agent);
         let announce = AnnounceService::new(managers.clone());
         let docker = host.docker_handler.clone();
         let engine = EngineService::for_managers(docker, managers.local_node_id(), agent.session());

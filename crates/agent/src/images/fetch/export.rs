@@ -48,7 +48,7 @@ impl Fetcher {
         restriction: Option<Restriction>,
     ) -> Result<ExportedImage, FetchError> {
         let guard = self.exports.clone().read_owned().await;
-        let request = ImageRequest { reference, task_id: "", restriction };
+        let request = ImageRequest { reference, task_id: None, restriction };
         if let Some(image) = self.find_local(&request).await? {
             let name = local_name(reference, &image);
             return Ok(ExportedImage { name, archive: self.archive(image, None, guard) });

@@ -62,7 +62,7 @@ impl Transfer<'_> {
         let ImageRequest { reference, task_id, restriction } = self.request;
         let find_request = FindImageRequest {
             reference: (*reference).into(),
-            task_id: (*task_id).into(),
+            task_id: task_id.map(String::from).unwrap_or_default(),
             restriction: restriction.as_ref().map(to_message),
         };
         let response =
@@ -114,7 +114,7 @@ impl Transfer<'_> {
         let blob_request = FetchBlobRequest {
             digest: digest.to_owned(),
             reference: self.request.reference.to_owned(),
-            task_id: self.request.task_id.to_owned(),
+            task_id: self.request.task_id.map(String::from).unwrap_or_default(),
             restriction: self.request.restriction.as_ref().map(to_message),
         };
         let stream =

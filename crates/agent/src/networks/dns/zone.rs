@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, PortConfig, port};
+use swarm_api::id::{Id, IdBuf};
+use swarm_api::{Backend, EndpointAssignment, NetworkAssignment, Node, PortConfig, port};
 use swarm_dns::FALLBACK_STACK;
 use swarm_dns::{Claim, SrvRecord, Zone, ZoneChange, normalize_name};
 use swarm_overlay_net::Ipv6Subnet;
@@ -46,8 +47,8 @@ type ScopedRecords = BTreeSet<(ScopedKey, RecordValue)>;
 /// Records that are not yet scoped to a stack.
 type UnscopedRecords = BTreeSet<(RecordKey, RecordValue)>;
 
-/// Stack that can resolve the record (empty for all containers) and the record key.
-type ScopedKey = (String, RecordKey);
+/// Stack that can resolve the record (`None` for all containers) and the record key.
+type ScopedKey = (Option<String>, RecordKey);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum RecordKey {
@@ -74,7 +75,7 @@ enum RecordValue {
     Srv(SrvRecord),
     /// An attached container's claim to a name: its rank, node ID and address. The lowest rank wins, so the best claim
     /// sorts first.
-    Claim(u64, String, IpAddr),
+    Claim(u64, IdBuf<Node>, IpAddr),
 }
 
 impl NetworkRecords {
@@ -82,7 +83,7 @@ impl NetworkRecords {
     pub fn new(
         assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
-        local_id: &str,
+        local_id: &Id<Node>,
     ) -> (Self, Zone) {
         let mut records = Self {
             network: network.clone(),
@@ -111,7 +112,7 @@ impl NetworkRecords {
         &mut self,
         assignments: &Assignments,
         network: &Arc<NetworkAssignment>,
-        local_id: &str,
+        local_id: &Id<Node>,
     ) -> ZoneUpdate {
         if Arc::ptr_eq(&self.network, network) || self.network == *network {
             return ZoneUpdate::Change(self.compute_change(assignments, local_id));
@@ -124,7 +125,7 @@ impl NetworkRecords {
 
     /// Updates the records from the endpoints that changed, and returns the names that this
     /// affects.
-    fn compute_change(&mut self, assignments: &Assignments, local_id: &str) -> ZoneChange {
+    fn compute_change(&mut self, assignments: &Assignments, local_id: &Id<Node>) -> ZoneChange {
         // The ingress network does not provide service discovery.
         if self.network.spec.as_ref().is_some_and(|spec| spec.ingress) {
             return ZoneChange::default();
@@ -133,7 +134,7 @@ impl NetworkRecords {
         let mut modified = BTreeSet::new();
         let mut endpoint_count = 0;
         for (id, endpoint) in &assignments.endpoints {
-            if endpoint.network_id != self.network.id {
+            if endpoint.network_id() != self.network.id() {
                 continue;
             }
             endpoint_count += 1;
@@ -173,7 +174,7 @@ impl NetworkRecords {
     }
 
     /// Returns the part of an endpoint that stands for the service itself.
-    fn service_part<'e>(&self, endpoint: &'e EndpointAssignment, local_id: &str) -> Part<'e> {
+    fn service_part<'e>(&self, endpoint: &'e EndpointAssignment, local_id: &Id<Node>) -> Part<'e> {
         let has_ready = endpoint
             .backends
             .iter()
@@ -185,7 +186,7 @@ impl NetworkRecords {
     fn add_records(
         &mut self,
         parts: Vec<Part<'_>>,
-        local_id: &str,
+        local_id: &Id<Node>,
         modified: &mut BTreeSet<ScopedKey>,
     ) {
         for part in parts {
@@ -203,7 +204,7 @@ impl NetworkRecords {
     fn remove_records(
         &mut self,
         parts: Vec<Part<'_>>,
-        local_id: &str,
+        local_id: &Id<Node>,
         modified: &mut BTreeSet<ScopedKey>,
     ) {
         for part in parts {
@@ -227,16 +228,20 @@ impl NetworkRecords {
 
     /// Returns the current records of the modified entries.
     fn change_for(&self, modified: BTreeSet<ScopedKey>) -> ZoneChange {
-        let mut changes: BTreeMap<String, ZoneChange> = BTreeMap::new();
+        let mut common = ZoneChange::default();
+        let mut by_stack: BTreeMap<String, ZoneChange> = BTreeMap::new();
         for entry in modified {
             let values = self.entries.get(&entry).map(BTreeMap::keys);
             let (stack, key) = entry;
-            let change = changes.entry(stack.clone()).or_default();
+            let change = match &stack {
+                Some(stack) => by_stack.entry(stack.clone()).or_default(),
+                None => &mut common,
+            };
 
             // `None` removes the name from the zone.
             match key {
                 RecordKey::Name(name) | RecordKey::Host(name) | RecordKey::Fallback(name) => {
-                    let addresses = self.addresses(&stack, &name);
+                    let addresses = self.addresses(stack.as_deref(), &name);
                     change.names.push((name, addresses));
                 }
                 RecordKey::Attached(name) => {
@@ -249,17 +254,16 @@ impl NetworkRecords {
             }
         }
 
-        let common = changes.remove("").unwrap_or_default();
-        ZoneChange { stacks: changes.into_iter().collect(), ..common }
+        ZoneChange { stacks: by_stack.into_iter().collect(), ..common }
     }
 
     /// Returns the addresses of a name. Service and task names take precedence over hostnames, and hostnames over
     /// fallback names.
-    fn addresses(&self, stack: &str, name: &str) -> Option<Vec<IpAddr>> {
+    fn addresses(&self, stack: Option<&str>, name: &str) -> Option<Vec<IpAddr>> {
         let by_precedence = [RecordKey::Name, RecordKey::Host, RecordKey::Fallback];
         let values = by_precedence
             .into_iter()
-            .find_map(|key| self.entries.get(&(stack.to_owned(), key(name.to_owned()))))?;
+            .find_map(|key| self.entries.get(&(stack.map(str::to_owned), key(name.to_owned()))))?;
 
         let addresses = values.keys().filter_map(|value| match value {
             RecordValue::Address(address) => Some(*address),
@@ -270,7 +274,7 @@ impl NetworkRecords {
 
     /// Returns the records of a part in each scope: visible to all containers, visible to its own stack, and visible
     /// only as a fallback.
-    fn scoped_records(&self, part: Part<'_>, local_id: &str) -> ScopedRecords {
+    fn scoped_records(&self, part: Part<'_>, local_id: &Id<Node>) -> ScopedRecords {
         let endpoint = part.endpoint;
         let task = match part.backend {
             Some(backend) => match self.running_address(backend, local_id) {
@@ -290,15 +294,15 @@ impl NetworkRecords {
 
         let visibility = Visibility::new(endpoint, &self.network);
         let exported = self.visible_records(part, task, &|name| visibility.is_exported(name));
-        let mut records: ScopedRecords = in_scope("", exported).collect();
+        let mut records: ScopedRecords = in_scope(None, exported).collect();
 
         if !endpoint.stack.is_empty() {
             let all = self.visible_records(part, task, &|_| true);
-            records.extend(in_scope(&endpoint.stack, all));
+            records.extend(in_scope(Some(&endpoint.stack), all));
         }
         if endpoint.dns_scoped {
             let fallback = self.visible_records(part, task, &|name| visibility.is_fallback(name));
-            records.extend(in_scope(FALLBACK_STACK, fallback));
+            records.extend(in_scope(Some(FALLBACK_STACK), fallback));
         }
         records
     }
@@ -322,23 +326,23 @@ impl NetworkRecords {
         &self,
         container: &Backend,
         address: IpAddr,
-        local_id: &str,
+        local_id: &Id<Node>,
     ) -> ScopedRecords {
         let mut records = UnscopedRecords::new();
         self.add_reverse(&mut records, address, &container.task_name);
 
-        let is_local = container.node_id == local_id;
+        let is_local = container.node_id() == local_id;
         let rank = if is_local { 0 } else { container.claimed_at };
         let local_names: &[String] = if is_local { &container.local_names } else { &[] };
         for name in container.names.iter().chain(local_names) {
             let key = RecordKey::Attached(normalize_name(name));
             for address in self.with_ipv6(address) {
-                let claim = RecordValue::Claim(rank, container.node_id.clone(), address);
+                let claim = RecordValue::Claim(rank, container.node_id().to_owned(), address);
                 records.insert((key.clone(), claim));
             }
         }
 
-        in_scope("", records).collect()
+        in_scope(None, records).collect()
     }
 
     /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve to the virtual IP.
@@ -427,10 +431,10 @@ impl NetworkRecords {
     }
 
     /// Returns the address of a task with a running container. If the network does not span nodes, the task must be local.
-    fn running_address(&self, task: &Backend, local_id: &str) -> Option<IpAddr> {
+    fn running_address(&self, task: &Backend, local_id: &Id<Node>) -> Option<IpAddr> {
         let has_container = task.ready || task.starting || !task.names.is_empty();
         let is_confined = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
-        if !has_container || (is_confined && task.node_id != local_id) {
+        if !has_container || (is_confined && task.node_id() != local_id) {
             return None;
         }
         task.address.parse().ok()
@@ -500,16 +504,16 @@ fn srv_records<'v>(values: impl Iterator<Item = &'v RecordValue>) -> Vec<SrvReco
     records
 }
 
-/// Restricts `records` to the containers of `stack`, or to no particular stack if it is empty.
+/// Restricts `records` to the containers of `stack`, or to no particular stack if it is `None`.
 fn in_scope(
-    stack: &str,
+    stack: Option<&str>,
     records: UnscopedRecords,
 ) -> impl Iterator<Item = (ScopedKey, RecordValue)> {
     records
         .into_iter()
         // Reverse lookups only use the common zone.
-        .filter(move |(key, _)| stack.is_empty() || !matches!(key, RecordKey::Reverse(_)))
-        .map(move |(key, value)| ((stack.to_owned(), key), value))
+        .filter(move |(key, _)| stack.is_none() || !matches!(key, RecordKey::Reverse(_)))
+        .map(move |(key, value)| ((stack.map(str::to_owned), key), value))
 }
 
 /// Adds SRV records that point to `host` for each declared port, by port number and, if set, by port name.

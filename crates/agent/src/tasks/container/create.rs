@@ -64,17 +64,17 @@ impl ContainerController {
             Selection::Host(reason) => reason,
             Selection::Private(config) => match self.create(spec.clone(), Some(config)).await {
                 Err(CreateError::UserNamespace(reason)) if self.task.userns() == Userns::Auto => {
-                    self.node.networks.remove_sandbox(&self.task.id).await.map_err(fatal)?;
-                    reason
+                    self.node.networks.remove_sandbox(self.task.id()).await.map_err(fatal)?;
+                    Some(reason)
                 }
                 result => return Ok(result?),
             },
         };
 
-        if !userns_fallback.is_empty() {
-            let reason = &userns_fallback;
+        if let Some(reason) = &userns_fallback {
             tracing::info!(task = %self.task.id, reason, "falling back to the host user namespace");
         }
+        let userns_fallback = userns_fallback.unwrap_or_default();
         Ok(self.create(ContainerSpec { userns_fallback, ..spec }, None).await?)
     }
 
@@ -170,15 +170,16 @@ impl ContainerController {
     fn hostname_address(&self, network: &NetworkMode) -> Option<IpAddr> {
         if let Some(first) = self.networks().first() {
             let assigned = first.address.parse().ok();
-            let address = assigned
-                .or_else(|| self.node.networks.instance_address(&first.network_id, &self.task.id));
+            let address = assigned.or_else(|| {
+                self.node.networks.instance_address(first.network_id(), self.task.id())
+            });
             if let Some(address) = address {
                 return Some(IpAddr::V4(address));
             }
         }
 
         match network {
-            NetworkMode::Namespace(_) => self.node.networks.default_bridge_address(&self.task.id),
+            NetworkMode::Namespace(_) => self.node.networks.default_bridge_address(self.task.id()),
             NetworkMode::Host => self.node.node_info.data_path_addr.parse().ok(),
             NetworkMode::None => None,
         }
@@ -192,11 +193,11 @@ impl ContainerController {
     ) -> Result<(NetworkMode, Option<IdMap>), CreateError> {
         let is_private = userns.is_some();
         match self.first_network_target() {
-            "host" if is_private => {
+            Some("host") if is_private => {
                 Err(CreateError::UserNamespace("the container uses the host network".into()))
             }
-            "host" => Ok((NetworkMode::Host, None)),
-            "none" if !is_private => Ok((NetworkMode::None, None)),
+            Some("host") => Ok((NetworkMode::Host, None)),
+            Some("none") if !is_private => Ok((NetworkMode::None, None)),
             // `join_services` sets the namespace.
             _ if self.joins_network() => Ok((NetworkMode::None, None)),
             _ => {

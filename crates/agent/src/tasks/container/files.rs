@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use swarm_api::{ContainerSpec, SecretReference, env_secret};
+use swarm_api::id::Id;
+use swarm_api::{ConfigReference, ContainerSpec, Secret, SecretReference, env_secret};
 use swarm_engine::spec as engine;
 use swarm_spec::file_target::File;
 use swarm_template::{Expander, LookupSource, TemplateError};
@@ -31,14 +32,10 @@ impl<'a> FileBuilder<'a> {
         let mut files = Vec::new();
 
         for secret in self.spec.secrets.iter().filter(|secret| secret.env.is_none()) {
-            let data = self.assignments.secrets.get(&secret.secret_id);
-            let data = self.expanded_data(&secret.secret_id, data, &secret.secret_name, &values)?;
-            files.push(build_file(secret.into(), data)?);
+            files.push(build_file(secret.into(), self.secret_data(secret, &values)?)?);
         }
         for config in &self.spec.configs {
-            let data = self.assignments.configs.get(&config.config_id);
-            let data = self.expanded_data(&config.config_id, data, &config.config_name, &values)?;
-            files.push(build_file(config.into(), data)?);
+            files.push(build_file(config.into(), self.config_data(config, &values)?)?);
         }
 
         Ok(files)
@@ -49,15 +46,14 @@ impl<'a> FileBuilder<'a> {
         let values = self.template_values();
 
         // Several variables may come from one secret, which is expanded only once.
-        let mut payloads: HashMap<&str, Payload> = HashMap::new();
+        let mut payloads: HashMap<&Id<Secret>, Payload> = HashMap::new();
         for (secret, _) in env_secret::references(self.spec) {
-            let id = secret.secret_id.as_str();
+            let id = secret.secret_id();
             if payloads.contains_key(id) {
                 continue;
             }
 
-            let data = self.assignments.secrets.get(id);
-            let Some(data) = self.expanded_data(id, data, &secret.secret_name, &values)? else {
+            let Some(data) = self.secret_data(secret, &values)? else {
                 return Err(SpecError::MissingFile {
                     kind: "secret",
                     name: secret.secret_name.clone(),
@@ -67,25 +63,49 @@ impl<'a> FileBuilder<'a> {
         }
 
         let variables = env_secret::resolve(self.spec, |secret: &SecretReference| {
-            payloads.get(secret.secret_id.as_str()).map(|payload| payload.as_slice())
+            payloads.get(secret.secret_id()).map(|payload| payload.as_slice())
         })?;
         let entries = variables.into_iter().map(|(name, value)| [name, value].join("="));
         Ok(engine::SecretEnv(Zeroizing::new(entries.collect())))
     }
 
-    /// Returns the data of a secret or config, expanded if it is a template.
-    fn expanded_data(
+    /// Returns the data of a secret, expanded if it is a template, or `None` if it is not assigned.
+    fn secret_data(
         &self,
-        id: &str,
-        data: Option<&Payload>,
-        name: &str,
+        secret: &SecretReference,
         values: &TemplateValues<'_>,
     ) -> Result<Option<Payload>, SpecError> {
-        let Some(data) = data else { return Ok(None) };
-        if !self.assignments.template_ids.contains(id) {
-            return Ok(Some(data.clone()));
+        let id = secret.secret_id();
+        match self.assignments.secrets.get(id) {
+            Some(data) if self.assignments.secret_templates.contains(id) => {
+                self.expand(data, &secret.secret_name, values).map(Some)
+            }
+            data => Ok(data.cloned()),
         }
+    }
 
+    /// Returns the data of a config, expanded if it is a template, or `None` if it is not assigned.
+    fn config_data(
+        &self,
+        config: &ConfigReference,
+        values: &TemplateValues<'_>,
+    ) -> Result<Option<Payload>, SpecError> {
+        let id = config.config_id();
+        match self.assignments.configs.get(id) {
+            Some(data) if self.assignments.config_templates.contains(id) => {
+                self.expand(data, &config.config_name, values).map(Some)
+            }
+            data => Ok(data.cloned()),
+        }
+    }
+
+    /// Expands the template `data` of the secret or config `name`.
+    fn expand(
+        &self,
+        data: &Payload,
+        name: &str,
+        values: &TemplateValues<'_>,
+    ) -> Result<Payload, SpecError> {
         let expanded = match std::str::from_utf8(data) {
             Ok(text) => {
                 self.expander.expand_file(text, &|source, key| values.get(&(source, key)).copied())
@@ -94,7 +114,7 @@ impl<'a> FileBuilder<'a> {
         };
         let expanded =
             expanded.map_err(|error| SpecError::FileTemplate { name: name.to_owned(), error })?;
-        Ok(Some(Payload::new(Zeroizing::new(expanded.into_bytes()))))
+        Ok(Payload::new(Zeroizing::new(expanded.into_bytes())))
     }
 
     /// Builds the value index. The last definition of a variable takes precedence.
@@ -106,14 +126,14 @@ impl<'a> FileBuilder<'a> {
         }
         for secret in &self.spec.secrets {
             if let Some(file) = &secret.file
-                && let Some(data) = self.assignments.secrets.get(&secret.secret_id)
+                && let Some(data) = self.assignments.secrets.get(secret.secret_id())
             {
                 values.insert((LookupSource::Secret, file.name.as_str()), data.as_slice());
             }
         }
         for config in &self.spec.configs {
             if let Some(file) = &config.file
-                && let Some(data) = self.assignments.configs.get(&config.config_id)
+                && let Some(data) = self.assignments.configs.get(config.config_id())
             {
                 values.insert((LookupSource::Config, file.name.as_str()), data.as_slice());
             }

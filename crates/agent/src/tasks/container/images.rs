@@ -34,7 +34,7 @@ impl ContainerController {
     /// Fetches the images that are not present on this node.
     pub(super) async fn fetch_images(&self) -> Result<FetchedImages, StepError> {
         let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
-        let auth = assignments.registry_auths.get(&self.task.service_id).map(|auth| &**auth);
+        let auth = assignments.registry_auths.get(self.task.service_id()).map(|auth| &**auth);
         let references: Vec<&str> = self.container_spec()?.images().collect();
 
         let mut images = BTreeMap::new();

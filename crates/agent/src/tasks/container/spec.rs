@@ -315,6 +315,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use swarm_api::id::IdBuf;
     use swarm_api::{FileTarget, SecretReference, TaskSpec};
 
     fn task(spec: ContainerSpec) -> Task {
@@ -329,7 +330,7 @@ mod tests {
     #[test]
     fn relative_secret_target_is_under_run_secrets() {
         let assignments = Assignments {
-            secrets: [("s1".to_owned(), Arc::new(b"x".to_vec().into()))].into(),
+            secrets: [(IdBuf::new("s1"), Arc::new(b"x".to_vec().into()))].into(),
             ..Assignments::default()
         };
         let reference = |target: &str| SecretReference {
@@ -403,9 +404,10 @@ mod tests {
         let data = |text: &str| Arc::new(text.as_bytes().to_vec().into());
         let template = "{{.Task.Slot}} {{env \"X\"}} {{secret \"key\"}}";
         let assignments = Assignments {
-            secrets: [("s1".to_owned(), data("s3cret"))].into(),
-            configs: [("c1".to_owned(), data(template)), ("c2".to_owned(), data(template))].into(),
-            template_ids: ["c1".to_owned()].into(),
+            secrets: [(IdBuf::new("s1"), data("s3cret"))].into(),
+            configs: [(IdBuf::new("c1"), data(template)), (IdBuf::new("c2"), data(template))]
+                .into(),
+            config_templates: [IdBuf::new("c1")].into(),
             ..Assignments::default()
         };
         let file = |name: &str| Some(FileTarget { name: name.into(), ..Default::default() });
@@ -451,8 +453,8 @@ mod tests {
         let service_labels = [("a".to_owned(), "x".repeat(1_500_000))].into();
         let context = Context { service_labels, ..Context::default() };
         let assignments = Assignments {
-            configs: [("c".to_owned(), Arc::new(label.as_bytes().to_vec().into()))].into(),
-            template_ids: ["c".to_owned()].into(),
+            configs: [(IdBuf::new("c"), Arc::new(label.as_bytes().to_vec().into()))].into(),
+            config_templates: [IdBuf::new("c")].into(),
             ..Assignments::default()
         };
         let mut spec = ContainerSpec {

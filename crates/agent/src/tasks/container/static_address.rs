@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-use swarm_api::TaskState;
+use swarm_api::id::IdBuf;
+use swarm_api::{Network, TaskState};
 use tokio::time::timeout;
 
 use super::ContainerController;
@@ -16,9 +17,11 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ContainerController {
     /// Returns the static IPv6 addresses by network ID.
-    pub(super) fn static_ipv6(&self) -> BTreeMap<String, Ipv6Addr> {
+    pub(super) fn static_ipv6(&self) -> BTreeMap<IdBuf<Network>, Ipv6Addr> {
         let configs = self.task.spec.iter().flat_map(|spec| &spec.networks);
-        configs.filter_map(|config| Some((config.target.clone(), config.static_ipv6()?))).collect()
+        configs
+            .filter_map(|config| Some((IdBuf::new(&config.target), config.static_ipv6()?)))
+            .collect()
     }
 
     /// Returns whether the previous task could still be running when this one was assigned.

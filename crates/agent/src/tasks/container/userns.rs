@@ -21,8 +21,8 @@ const LISTENING_FLAGS: &str = "00010000";
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Selection {
     Private(UsernsConfig),
-    /// The host user namespace, with the reason for the fallback. The reason is empty if the task requests this mode.
-    Host(String),
+    /// The host user namespace, with the reason for the fallback unless the task requests it.
+    Host(Option<String>),
 }
 
 /// The other processes that a container can reach through its mounts.
@@ -111,11 +111,11 @@ pub(super) fn select(
         Userns::Auto => Ok(select_automatically(task, user, mounts)),
         Userns::Host | Userns::Default => {
             if task.container().is_some_and(|container| container.userns() == Userns::Host) {
-                return Ok(Selection::Host(String::new()));
+                return Ok(Selection::Host(None));
             }
 
             // The managers resolve `auto` to `host` if the spec requires it.
-            Ok(Selection::Host(spec.and_then(userns::fallback_reason).unwrap_or_default()))
+            Ok(Selection::Host(spec.and_then(userns::fallback_reason)))
         }
     }
 }
@@ -123,7 +123,7 @@ pub(super) fn select(
 /// Selects a private user namespace unless the spec or a mounted socket rules it out.
 fn select_automatically(task: &Task, user: &str, mounts: &MountFacts) -> Selection {
     if let Some(reason) = task.spec.as_deref().and_then(userns::fallback_reason) {
-        return Selection::Host(reason);
+        return Selection::Host(Some(reason));
     }
 
     // The peer of a host socket would not see container root as root.
@@ -131,9 +131,9 @@ fn select_automatically(task: &Task, user: &str, mounts: &MountFacts) -> Selecti
         && is_root(user)
     {
         let path = path.display();
-        return Selection::Host(format!(
+        return Selection::Host(Some(format!(
             "connecting to the host socket {path} as root requires the host user namespace"
-        ));
+        )));
     }
 
     Selection::Private(if mounts.may_share_sockets {
@@ -192,8 +192,8 @@ mod tests {
             select(&task(resolved, requested, &["SYS_TIME"]), "", &MountFacts::default())
         };
         let reason = "capability SYS_TIME requires the host user namespace".to_owned();
-        assert_eq!(run(Userns::Host, Userns::Default), Ok(Selection::Host(reason.clone())));
-        assert_eq!(run(Userns::Host, Userns::Host), Ok(Selection::Host(String::new())));
+        assert_eq!(run(Userns::Host, Userns::Default), Ok(Selection::Host(Some(reason.clone()))));
+        assert_eq!(run(Userns::Host, Userns::Host), Ok(Selection::Host(None)));
         assert_eq!(run(Userns::Private, Userns::Default), Err(CreateError::UserNamespace(reason)));
     }
 

@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use swarm_api::id::{Id, IdBuf};
 use swarm_api::{ContainerStatus, PortConfig};
 use tokio::sync::Notify;
 
@@ -210,16 +211,16 @@ async fn host_shutdown_reports_stopping_before_stop_and_is_not_a_failure() {
         TaskActor::new(task(&[]), fake.clone(), receiver, status_queue.clone(), cancel.clone());
     let actor = tokio::spawn(actor.with_shutdown_gate(gate.clone()).run());
     assert!(!wait_for_status(&status_queue, &[]).await.stopping);
-    gate.begin(["t1".to_owned()].into());
-    assert!(!gate.is_released("t1") && gate.is_released("t2"));
-    gate.release("t1");
+    gate.begin([IdBuf::new("t1")].into());
+    assert!(!gate.is_released(Id::new("t1")) && gate.is_released(Id::new("t2")));
+    gate.release(Id::new("t1"));
     let status = wait_for_status(&status_queue, &[]).await;
     assert!(status.stopping && status.state() == TaskState::Running, "{status:?}");
     fake.exit.notify_one();
-    status_queue.wait_terminated("t1").await;
+    status_queue.wait_terminated(Id::new("t1")).await;
     let status = wait_for_status(&status_queue, &[]).await;
     assert!(status.state() == TaskState::Shutdown && status.err.is_empty(), "{status:?}");
-    status_queue.wait_delivered("t1").await;
+    status_queue.wait_delivered(Id::new("t1")).await;
     cancel.cancel();
     actor.await.unwrap();
 }

@@ -44,7 +44,7 @@ fn staged(generation: u64, is_sealed: bool) -> Copies {
 }
 
 fn run(volumes: &[Volume], copies: &Copies) -> Plan {
-    plan("me", &volumes.iter().map(|volume| (volume.id.as_str(), volume)).collect(), copies)
+    plan(Id::new("me"), &volumes.iter().map(|volume| (volume.id(), volume)).collect(), copies)
 }
 
 fn only_state(generation: u64, state: CopyState) -> Plan {

@@ -7,7 +7,7 @@ use super::*;
 use crate::networks::plan::tests::fixture;
 
 fn zone_for(assignments: &Assignments, network: &NetworkAssignment, local_id: &str) -> Zone {
-    NetworkRecords::new(assignments, &Arc::new(network.clone()), local_id).1
+    NetworkRecords::new(assignments, &Arc::new(network.clone()), Id::new(local_id)).1
 }
 
 fn ip(text: &str) -> IpAddr {
@@ -203,7 +203,8 @@ proptest! {
             (network.subnet6, network.gateway6) = ("fd00:1::/64".into(), "fd00:1::1".into());
         }
         let network = Arc::new(network);
-        let (mut records, mut zone) = NetworkRecords::new(&assignments, &network, "node-1");
+        let local_id = Id::new("node-1");
+        let (mut records, mut zone) = NetworkRecords::new(&assignments, &network, local_id);
         for (id, mut endpoint, only_backends) in changes {
             let old = assignments.endpoints.get(&id.to_string()).filter(|_| only_backends);
             if let (Some(old), Some(new)) = (old, &mut endpoint) {
@@ -214,12 +215,12 @@ proptest! {
                 Some(new) => drop(assignments.endpoints.insert(id.to_string(), new.into())),
                 None => drop(assignments.endpoints.remove(&id.to_string())),
             }
-            match records.update(&assignments, &network, "node-1") {
+            match records.update(&assignments, &network, local_id) {
                 ZoneUpdate::Change(change) => zone.apply(change),
                 ZoneUpdate::Full(_) => prop_assert!(false,
                     "unchanged network should not produce a full update"),
             }
-            prop_assert_eq!(&zone, &NetworkRecords::new(&assignments, &network, "node-1").1);
+            prop_assert_eq!(&zone, &NetworkRecords::new(&assignments, &network, local_id).1);
         }
     }
 }
@@ -270,7 +271,7 @@ fn service_names_take_precedence_over_attachment_names() {
     let backends = vec![backend];
     let endpoint = EndpointAssignment { network_id, backends, ..Default::default() };
     assignments.endpoints.insert(id, endpoint.into());
-    let (_, zone) = NetworkRecords::new(&assignments, &Arc::new(network), "n1");
+    let (_, zone) = NetworkRecords::new(&assignments, &Arc::new(network), Id::new("n1"));
     let address = "10.0.1.9".parse().unwrap();
     for name in ["db", "c0ffeec0ffee"] {
         assert_eq!(zone.attached_claim(name).unwrap().addresses, [address], "{name}");
