@@ -165,16 +165,17 @@ impl Attachments {
         }
     }
 
-    /// Changes the DNS name of an attached container.
+    /// Changes the DNS name of a container on all networks to which it is attached.
     pub fn rename(&self, container_id: &str, name: &str) {
         let renamed = self.shared.attachment_set.entries.send_if_modified(|list| {
+            let mut is_modified = false;
             for attachment in list.iter_mut().flatten() {
                 if attachment.container_id == container_id && attachment.name != name {
                     attachment.name = name.to_owned();
-                    return true;
+                    is_modified = true;
                 }
             }
-            false
+            is_modified
         });
 
         if renamed {
@@ -393,4 +394,49 @@ fn refers_to(rejected: &swarm_rpc::RejectedAttachment, attachment: &ContainerAtt
 /// Returns whether the status code indicates a transient error.
 fn is_transient(code: Code) -> bool {
     matches!(code, Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Cancelled)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn attachment(container_id: &str, network_id: &str, name: &str) -> ContainerAttachment {
+        ContainerAttachment {
+            container_id: container_id.into(),
+            network_id: network_id.into(),
+            name: name.into(),
+            ..ContainerAttachment::default()
+        }
+    }
+
+    /// Returns whether a sync was requested since the previous call.
+    fn take_sync_request(attachments: &Attachments) -> bool {
+        attachments.shared.sync_needed.notified().now_or_never().is_some()
+    }
+
+    #[test]
+    fn rename_changes_the_name_on_every_network() {
+        let attachments = Attachments::default();
+        attachments.restore(vec![
+            attachment("c1", "front", "old"),
+            attachment("c2", "front", "other"),
+            attachment("c1", "back", "old"),
+        ]);
+        assert!(take_sync_request(&attachments));
+
+        attachments.rename("c1", "new");
+
+        let expected = vec![
+            attachment("c1", "front", "new"),
+            attachment("c2", "front", "other"),
+            attachment("c1", "back", "new"),
+        ];
+        assert_eq!(*attachments.attachment_set().entries.borrow(), Some(expected));
+        assert!(take_sync_request(&attachments));
+
+        attachments.rename("c1", "new");
+        assert!(!take_sync_request(&attachments), "an unchanged name should not be sent");
+    }
 }
