@@ -115,7 +115,7 @@ impl ConnectionInfo {
 
         let is_node = matches!(self.caller, Caller::Node { .. });
         extensions.insert(self.caller);
-        (!is_node).then_some(RequestGuard(self.activity))
+        if is_node { None } else { Some(RequestGuard(self.activity)) }
     }
 }
 
@@ -242,6 +242,25 @@ mod tests {
         assert_eq!(seconds_open(false, Some(ANONYMOUS_LIFETIME)).await, Some(10));
         assert_eq!(seconds_open(true, Some(ANONYMOUS_LIFETIME)).await, Some(60));
         assert_eq!(seconds_open(true, None).await, None);
+    }
+
+    #[test]
+    fn connection_of_node_stays_busy_after_request() {
+        let activity = Activity::default();
+        let info = ConnectionInfo {
+            caller: Caller::Node {
+                node_id: "node".into(),
+                role: swarm_api::NodeRole::Worker,
+                cluster_id: "cluster".into(),
+            },
+            remote: SocketAddr::from(([192, 0, 2, 1], 1024)),
+            activity: activity.clone(),
+            permit: Arc::default(),
+        };
+
+        drop(info.start_request(&mut Extensions::new()));
+
+        assert!(activity.busy_flag().load(std::sync::atomic::Ordering::Relaxed));
     }
 
     #[tokio::test(start_paused = true)]
