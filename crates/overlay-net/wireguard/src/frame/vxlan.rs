@@ -153,7 +153,7 @@ mod tests {
         let packet = packet(None);
         let inner = InnerFrame { vni: 4097, frame: &[7; 60], partial_checksum: None };
         assert_eq!(decapsulate(&endpoints(), &packet), Some(inner));
-        assert!(Sum::default().add_bytes(&packet[..IPV4_HEADER_LEN]).is_valid());
+        assert!(Sum::default().add_bytes(&packet[..ipv4::HEADER_LEN]).is_valid());
         let other = Endpoints { source: Ipv4Addr::new(192, 0, 2, 3), ..endpoints() };
         assert_eq!(decapsulate(&other, &packet), None);
         assert_eq!(decapsulate(&endpoints(), &packet[..HEADER_LEN + 10]), None);

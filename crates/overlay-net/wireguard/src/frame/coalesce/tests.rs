@@ -39,14 +39,14 @@ fn superframe(
     frame.extend(payload);
     let (source, target) = ip_addresses(&frame).unwrap();
     let partial = Sum::pseudo_header(source, target, TCP, tcp_len).fold();
-    write_bytes(&mut frame, transport + CHECKSUM_OFFSET, &partial);
+    write_bytes(&mut frame, transport + tcp::CHECKSUM, &partial);
     let header = Header {
         flags: NEEDS_CSUM,
         gso: if v6 { Gso::Tcp6 } else { Gso::Tcp4 },
         hdr_len: (transport + 20 + options_len) as u16,
         gso_size,
         csum_start: transport as u16,
-        csum_offset: CHECKSUM_OFFSET as u16,
+        csum_offset: tcp::CHECKSUM as u16,
     };
     (header, frame)
 }
@@ -69,7 +69,7 @@ fn split(header: Header, frame: &[u8]) -> Vec<Vec<u8>> {
 fn coalesce<'a>(frames: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<(Header, Vec<u8>)> {
     coalesce_with(frames, |frame| {
         let start = Segment::parse(frame)?.tcp_start as u16;
-        Some(PartialChecksum { start, offset: CHECKSUM_OFFSET as u16 })
+        Some(PartialChecksum { start, offset: tcp::CHECKSUM as u16 })
     })
 }
 
@@ -94,7 +94,7 @@ fn with_checksums(frames: &[Vec<u8>]) -> Vec<Vec<u8>> {
     let mut frames = frames.to_vec();
     for frame in &mut frames {
         let start = Segment::parse(frame).unwrap().tcp_start as u16;
-        complete_checksum(frame, PartialChecksum { start, offset: CHECKSUM_OFFSET as u16 });
+        complete_checksum(frame, PartialChecksum { start, offset: tcp::CHECKSUM as u16 });
     }
     frames
 }
