@@ -1,7 +1,12 @@
 //! End-to-end tests that run real daemons in a lab on the local kernel and drive them through the CLI. There is one
 //! module per topic. Each test creates and removes its own lab.
 #![forbid(unsafe_code)]
-#![allow(clippy::expect_used, clippy::unwrap_used, clippy::panic, reason = "tests fail by panicking")]
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "tests fail by panicking"
+)]
 
 mod addresses;
 mod ansible;

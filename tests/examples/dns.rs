@@ -2,7 +2,12 @@
 //! three managers, each with a container that queries continuously. Timing starts before the command is run, so it
 //! includes the Raft commit. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench dns`.
 //! Requires root and the binaries in `SWARM_BIN_DIR`.
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "benchmarks panic on failure"
+)]
 
 use std::io::ErrorKind;
 use std::net::UdpSocket;

@@ -2,7 +2,12 @@
 //!
 //! A cluster and all of its resources are removed on drop, even if the test fails.
 #![forbid(unsafe_code)]
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "test helpers panic on failure")]
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "test helpers panic on failure"
+)]
 
 mod cases;
 mod cluster;

@@ -6,7 +6,12 @@
 //! has one thread per core. All use the same certificate and the same task as their backend. Its response body has two bytes,
 //! so the results show the cost per request and not per byte. The load generator and the backend share the cores with the proxy.
 
-#![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "benchmarks panic on failure"
+)]
 
 mod control;
 mod load;

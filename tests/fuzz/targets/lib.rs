@@ -4,7 +4,11 @@
 //! test. Only the entry points in `bin` need libFuzzer. Each is a separate program, because
 //! libFuzzer scans all coverage counters of its program after every input.
 #![forbid(unsafe_code)]
-#![allow(clippy::expect_used, reason = "a fuzz target reports a failure by panicking")]
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a fuzz target reports a failure by panicking"
+)]
 
 pub mod archive;
 pub mod compose;

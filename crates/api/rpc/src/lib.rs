@@ -17,7 +17,7 @@ pub mod request_id;
 pub mod schema;
 
 /// Code generated from `proto/rpc`.
-#[allow(clippy::all, missing_docs, rustdoc::all, reason = "generated code")]
+#[allow(clippy::all, clippy::restriction, missing_docs, rustdoc::all, reason = "generated code")]
 mod generated {
     tonic::include_proto!("swarm.v1");
 }

@@ -1,7 +1,12 @@
 //! Engine integration tests, which run containers on a busybox root filesystem in a temporary directory. They require
 //! root and the Debian package `busybox-static`.
 
-#![expect(clippy::unwrap_used, clippy::expect_used, reason = "tests unwrap to assert success")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "tests unwrap to assert success"
+)]
 
 mod canary;
 mod commit;
