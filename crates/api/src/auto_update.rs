@@ -1,7 +1,7 @@
 //! Automatic image updates: validation of the policy, and the relation between a service's declared and running images.
 //!
 //! An automatically selected image is runtime state, like an autoscaled replica count: it is not drift, and deploying the
-//! same declaration again keeps it. See docs/adr/0078.
+//! same declaration again keeps it. See `docs/design/stacks.md`.
 
 mod version;
 

@@ -1,4 +1,4 @@
-//! Autoscaling rules: validation, and the state of a service that scales to zero (ADR 84).
+//! Autoscaling rules: validation, and the state of a service that scales to zero.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Canary releases: defaults and validation of the configuration, the traffic split, and descriptions. See docs/adr/0083.
+//! Canary releases: defaults and validation of the configuration, the traffic split, and descriptions. See `docs/design/http-ingress.md`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

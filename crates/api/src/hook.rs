@@ -1,4 +1,4 @@
-//! Lifecycle hooks: commands that run in a task's container after it starts and before it stops (ADR 73).
+//! Lifecycle hooks: commands that run in a task's container after it starts and before it stops.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Static addresses of services that run one task at a time (ADR 73).
+//! Static addresses of services that run one task at a time.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

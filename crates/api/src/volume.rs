@@ -1,4 +1,4 @@
-//! Managed volumes: accessors for [`Volume`] and its operations. See ADR 55.
+//! Managed volumes: accessors for [`Volume`] and its operations. See `docs/design/volumes.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The view of the engine's state that replaces Docker's data directory in bind mounts (ADR 58).
+//! The view of the engine's state that replaces Docker's data directory in bind mounts.
 //!
 //! The engine shares its root with the cluster's keys and Raft data, so the root itself is never mounted. The view is a directory
 //! with mount points for an allow-list of subdirectories, and with the symlinks through which cAdvisor finds writable layers.

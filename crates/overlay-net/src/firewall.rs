@@ -1,7 +1,7 @@
 //! Lets container traffic through the host's firewall, and reports the traffic that it still blocks.
 //!
 //! A packet must pass every base chain on a hook, so accepting it in this crate's table does not override another table.
-//! The accept rules are therefore added to the tables that drop forwarded packets. See `docs/adr/0068-host-firewalls.md`.
+//! The accept rules are therefore added to the tables that drop forwarded packets. See `docs/design/networking.md`.
 //!
 //! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
 //! - `nftables`, `program`: make the changes through netlink or the firewall's own program.

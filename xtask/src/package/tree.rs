@@ -19,7 +19,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "share/fish/vendor_completions.d/swarmctl.fish"),
 ];
 const MAN_DIR: &str = "share/man/man1";
-/// Script that the installers copy to `bin/docker` if the host has no Docker CLI (ADR 64).
+/// Script that the installers copy to `bin/docker` if the host has no Docker CLI.
 const DOCKER_STUB_PATH: &str = "share/swarm/docker-stub";
 /// Definitions of the cluster ports: the file in `deploy/firewall` and `share/swarm`, and where the firewall reads it.
 const FIREWALL_FILES: [(&str, &str); 2] = [

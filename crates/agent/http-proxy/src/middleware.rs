@@ -1,4 +1,4 @@
-//! Request processing between the selection of a route and the upstream request (ADR 85).
+//! Request processing between the selection of a route and the upstream request.
 //!
 //! [`Chains`] compiles the middleware of a route into a [`Chain`], whose steps run in a fixed order.
 

@@ -1,4 +1,4 @@
-//! The `swarmd-proxy` process (ADR 80).
+//! The `swarmd-proxy` process.
 //!
 //! - `sandbox`: the namespaces and privileges of the process.
 //! - `control`: the daemon's requests.

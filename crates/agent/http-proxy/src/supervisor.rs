@@ -1,4 +1,4 @@
-//! The daemon's side of `swarmd-proxy`: starts, adopts, configures and replaces its processes (ADR 80). All functions are
+//! The daemon's side of `swarmd-proxy`: starts, adopts, configures and replaces its processes. All functions are
 //! blocking.
 //!
 //! At most one process accepts connections. The others are retiring: they complete their requests and exit.

@@ -1,4 +1,4 @@
-//! Forwarding of requests to tasks. See docs/adr/0087.
+//! Forwarding of requests to tasks. See `docs/design/http-ingress.md`.
 //!
 //! [`Upstreams`] holds the state that outlives a configuration: backends, their connections and their counters. A route
 //! sends its requests to a [`Target`].

@@ -1,4 +1,4 @@
-//! Translation of Traefik v2 and v3 labels to routes (ADR 85). It is pure, and rejects the requests whose restrictions it
+//! Translation of Traefik v2 and v3 labels to routes. It is pure, and rejects the requests whose restrictions it
 //! cannot express.
 
 use std::collections::BTreeSet;

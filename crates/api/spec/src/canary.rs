@@ -1,4 +1,4 @@
-//! Checks whether a service can have canary releases. See docs/adr/0083.
+//! Checks whether a service can have canary releases. See `docs/design/http-ingress.md`.
 
 pub use swarm_api::canary::*;
 use swarm_api::service_spec::Mode;

@@ -1,4 +1,4 @@
-//! Detects specs that SwarmKit accepts although no node can run them (ADR 62). Managers reject such a spec or warn about it,
+//! Detects specs that SwarmKit accepts although no node can run them. Managers reject such a spec or warn about it,
 //! depending on the request, and the agent rejects its tasks before it does any work for them.
 
 use std::collections::BTreeSet;

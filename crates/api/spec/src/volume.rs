@@ -1,4 +1,4 @@
-//! Managed volumes in specs. See ADR 55.
+//! Managed volumes in specs. See `docs/design/volumes.md`.
 //!
 //! - [`claim`]: the volumes that a service's tasks use, and which of them are managed.
 //! - [`policy`]: the volume labels that configure backups and the behavior on node loss.

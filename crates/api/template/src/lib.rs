@@ -1,4 +1,4 @@
-//! Go's `text/template` language (ADR 62). [`Template`] is the engine, which `swarmctl --format` also uses. [`Expander`]
+//! Go's `text/template` language. [`Template`] is the engine, which `swarmctl --format` also uses. [`Expander`]
 //! applies it to the environment values, hostname, mounts, and templated configs and secrets of a task. Managers validate
 //! templates when a service is created, and the agent expands them for each task.
 //!

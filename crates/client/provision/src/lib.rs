@@ -1,4 +1,4 @@
-//! Installs and removes swarmd on remote hosts over SSH (ADR 65).
+//! Installs and removes swarmd on remote hosts over SSH.
 //!
 //! Each [`Host`] has one SSH connection, on which a shell script runs as root and executes
 //! requests. The script reverts its changes unless it receives `commit`, so a failed host is left

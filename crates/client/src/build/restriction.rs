@@ -1,4 +1,4 @@
-//! The rights of a build whose Dockerfile is controlled by the operator of a stack. See ADR 75.
+//! The rights of a build whose Dockerfile is controlled by the operator of a stack. See `docs/design/stacks.md`.
 
 use serde::{Deserialize, Serialize};
 use swarm_api::image_access::ImagePolicy;

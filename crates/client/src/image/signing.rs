@@ -1,4 +1,4 @@
-//! Automatic signing of the images that builds push. See ADR 89.
+//! Automatic signing of the images that builds push. See `docs/design/image-trust.md`.
 
 use swarm_docker_types::progress::ProgressMessage;
 use swarm_reference::ImageRef;

@@ -1,5 +1,5 @@
 //! Reads stacks from untrusted sources: Git repositories, and Compose files that are submitted to the web UI. The work runs in
-//! `swarmd-stack`, a confined and unprivileged process, so the daemon never runs `git` or parses YAML itself. See ADR 75.
+//! `swarmd-stack`, a confined and unprivileged process, so the daemon never runs `git` or parses YAML itself. See `docs/design/stacks.md`.
 //!
 //! - [`StackHelper`]: the daemon's interface to the process.
 //! - [`Checkout`]: the files of a commit, from which `swarm_client::deploy::Pipeline` reads build contexts.

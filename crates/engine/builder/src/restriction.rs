@@ -1,4 +1,4 @@
-//! Builds whose Dockerfile is controlled by the operator of a stack rather than by an admin. See ADR 75.
+//! Builds whose Dockerfile is controlled by the operator of a stack rather than by an admin. See `docs/design/stacks.md`.
 //!
 //! Such a build obtains images like the stack's tasks, has a separate build cache and separate cache mounts, and cannot use the
 //! host's network, in which the daemon downloads remote sources.

@@ -1,5 +1,5 @@
 //! Hook for the trust policy of the node. The store describes an image and its provenance, and an [`Admission`] decides
-//! whether the image may be used. See ADR 91.
+//! whether the image may be used. See `docs/design/image-trust.md`.
 
 use std::fmt::Debug;
 use std::sync::Arc;

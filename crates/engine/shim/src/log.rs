@@ -1,4 +1,4 @@
-//! Container log storage: a directory of segment files that contain JSON lines in Docker's format (ADR 57).
+//! Container log storage: a directory of segment files that contain JSON lines in Docker's format.
 //!
 //! Only the shim writes to the log ([`writer`]). A segment is named after the number of its first record, so readers
 //! ([`Cursor`]) handle rotation without gaps and know how many records it has deleted.

@@ -1,5 +1,5 @@
 //! Lifecycle hooks. The shim runs each hook at most once and records its outcome, so these operations can be interrupted
-//! and repeated, also by another daemon (ADR 73).
+//! and repeated, also by another daemon.
 
 use std::fmt;
 use std::time::Duration;

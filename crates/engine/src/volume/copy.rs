@@ -1,4 +1,4 @@
-//! Copies of managed volumes (ADR 55). Every change of state is a single durable rename or file replacement.
+//! Copies of managed volumes. Every change of state is a single durable rename or file replacement.
 //!
 //! An *active* copy is a volume with a stamp. A *staged* copy is being written by a move or restore, and a *retired* copy is
 //! outdated. Both are stored in `.copies`, which is not a valid volume name, so they cannot be listed or mounted.

@@ -1,5 +1,5 @@
 //! The threads that enter network namespaces. They are reused, because on a busy host a new thread waits about 4 ms for its first
-//! time slice, whereas a sleeping thread usually runs as soon as it is woken (ADR 97).
+//! time slice, whereas a sleeping thread usually runs as soon as it is woken.
 
 use std::fs::File;
 use std::io;

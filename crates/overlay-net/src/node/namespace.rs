@@ -1,4 +1,4 @@
-//! Creates the network namespaces of new sandboxes (ADR 97). A namespace has no pin or record until a sandbox adopts it, so it
+//! Creates the network namespaces of new sandboxes. A namespace has no pin or record until a sandbox adopts it, so it
 //! is created without the node's lock and cannot outlive the daemon.
 
 use std::collections::{BTreeSet, VecDeque};

@@ -1,5 +1,5 @@
 //! Supervision of the helper processes that keep running across daemon restarts: `swarmd-dns`, `swarmd-wireguard`,
-//! `swarmd-proxy` and `swarmd-sockets` (ADR 51). All calls are blocking, so that a helper process needs no async runtime.
+//! `swarmd-proxy` and `swarmd-sockets`. All calls are blocking, so that a helper process needs no async runtime.
 //!
 //! - [`ipc`]: JSON messages with file descriptors on a root-only Unix socket.
 //! - [`Client`]: a control connection for a helper's [`Protocol`].

@@ -1,4 +1,4 @@
-//! The systemd cgroup driver, which runs each container and its shim in a transient, delegated scope (ADR 70).
+//! The systemd cgroup driver, which runs each container and its shim in a transient, delegated scope.
 //!
 //! ```text
 //! system.slice/swarmd-SHORT_ID.scope      managed by systemd

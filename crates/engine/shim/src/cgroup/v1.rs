@@ -1,5 +1,5 @@
 //! Creates cgroups and writes their limits on cgroup v1. The mount table is not read, because it
-//! grows with the number of containers (ADR 96).
+//! grows with the number of containers.
 
 use std::fmt::Display;
 use std::fs;

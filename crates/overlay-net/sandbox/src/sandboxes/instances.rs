@@ -1,4 +1,4 @@
-//! Instances of swarm-scoped networks that take their settings from a config-only network on each node (ADR 70). An
+//! Instances of swarm-scoped networks that take their settings from a config-only network on each node. An
 //! instance is a node-local network that only tasks use, and it is not listed.
 
 use std::collections::BTreeSet;
