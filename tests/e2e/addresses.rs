@@ -1,4 +1,5 @@
-//! Network addressing: IPv4 and IPv6, address pools, subnet expansion and overlap, and address exhaustion.
+//! Network addressing: IPv4 and IPv6, address pools, subnet expansion and overlap, and address
+//! exhaustion.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

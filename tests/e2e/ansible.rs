@@ -1,4 +1,5 @@
-//! Compatibility with Ansible's `community.docker` collection, whose modules compare `inspect` output with the wanted state.
+//! Compatibility with Ansible's `community.docker` collection, whose modules compare `inspect`
+//! output with the wanted state.
 
 use std::process::Command;
 

@@ -129,8 +129,8 @@ fn attached_containers_and_services_connect_across_nodes() {
     fixture.docker("m1", "network rm app").ok();
 }
 
-/// Directories that gain an entry as a container starts: for its record, its network namespace and its process. `STATE`
-/// stands for the daemon's state directory.
+/// Directories that gain an entry as a container starts: for its record, its network namespace and
+/// its process. `STATE` stands for the daemon's state directory.
 const STARTUP_DIRS: [&str; 3] =
     ["STATE/containers", "/run/swarmd/net/net/sandbox", "/run/swarmd/containers"];
 
@@ -185,8 +185,8 @@ fn daemon_kills_neither_leak_nor_duplicate_addresses() {
         lab.start(manager).unwrap();
     }
 
-    // Containers keep running without the network after their node leaves. The managers can only release the addresses
-    // if the node notifies them.
+    // Containers keep running without the network after their node leaves. The managers can only
+    // release the addresses if the node notifies them.
     eventually("w1 is connected to the managers again", || {
         match fixture.docker("w1", "run --rm --network app busybox true") {
             outcome if outcome.code == Some(0) => Ok(()),

@@ -24,7 +24,8 @@ fn busy_service_scales_up_and_records_reason() {
     assert!(output.contains("target 50%"), "{output}");
 }
 
-/// `web` ignores SIGTERM, so its previous task is still stopping when a request wakes it. `echo` accepts an upgrade.
+/// `web` ignores SIGTERM, so its previous task is still stopping when a request wakes it. `echo`
+/// accepts an upgrade.
 const STACK: &str = r#"
 services:
   web:

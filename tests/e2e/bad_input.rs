@@ -1,8 +1,10 @@
-//! Invalid user input must produce a one-line actionable error and a nonzero exit code, and must not change any state.
+//! Invalid user input must produce a one-line actionable error and a nonzero exit code, and must
+//! not change any state.
 
 use support::{Cluster, eventually};
 
-/// Runs the command and asserts that it fails with a single error line containing every string in `expected`.
+/// Runs the command and asserts that it fails with a single error line containing every string in
+/// `expected`.
 fn assert_rejected(cluster: &Cluster, node: &str, args: &[&str], expected: &[&str]) {
     let outcome = cluster.ctl(node, args);
     assert_eq!(outcome.stdout, "", "{args:?}");
@@ -182,7 +184,8 @@ fn failed_container_start_reports_reason_and_releases_name() {
     assert_rejected(&cluster, "m1", &["run", "-it", "busybox"], &["input device is not a TTY"]);
     let command = ["--name", "bad", "--detach", "busybox", "/nosuch"];
     cluster.ctl("m1", &[&["service", "create"], &command[..]].concat()).ok();
-    // The error column is narrow, so the message must not start with the task name, which is shown in another column.
+    // The error column is narrow, so the message must not start with the task name, which is shown
+    // in another column.
     eventually("the task table shows the error", || {
         let output = cluster.ctl("m1", &["service", "ps", "bad"]).ok();
         if output.contains("\"no such file or directory") { Ok(()) } else { Err(output) }

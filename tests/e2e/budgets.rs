@@ -1,4 +1,5 @@
-//! A client that floods a node is limited by its per-client request budget, and other clients are not affected.
+//! A client that floods a node is limited by its per-client request budget, and other clients are
+//! not affected.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,9 +1,9 @@
-//! Chaos test: services are updated repeatedly while clients on every node send requests to all of them, nodes are
-//! partitioned and daemons are killed. No request may fail, and at the end each node's kernel state must match the
-//! managers' state.
+//! Chaos test: services are updated repeatedly while clients on every node send requests to all of
+//! them, nodes are partitioned and daemons are killed. No request may fail, and at the end each
+//! node's kernel state must match the managers' state.
 //!
-//! `cargo xtask chaos` runs the test at full scale; a normal test run uses a smaller one. [`load`] generates the
-//! requests.
+//! `cargo xtask chaos` runs the test at full scale; a normal test run uses a smaller one. [`load`]
+//! generates the requests.
 
 mod load;
 
@@ -15,7 +15,8 @@ use support::{Cluster, check_kernel_state, eventually_within};
 use load::{Load, Partition};
 
 const NODES: [&str; 4] = ["m1", "m2", "m3", "w1"];
-/// Duration of a partition. Long enough for the managers to mark the node down and reschedule its tasks.
+/// Duration of a partition. Long enough for the managers to mark the node down and reschedule its
+/// tasks.
 const PARTITION_DURATION: Duration = Duration::from_secs(12);
 /// Delay between faults.
 const FAULT_INTERVAL: Duration = Duration::from_secs(3);

@@ -213,7 +213,8 @@ fn only_managers_need_force_to_leave() {
         let managers = actual.iter().filter(|n| n.ends_with("Leader") || n.ends_with("Reachable"));
         if managers.count() == 2 { Ok(()) } else { Err(format!("{actual:?}")) }
     });
-    // The manager that left is no longer a Raft voter, so a second one can leave without losing quorum.
+    // The manager that left is no longer a Raft voter, so a second one can leave without losing
+    // quorum.
     cluster.ctl("m2", &["leave", "--force"]).ok();
     cluster.ctl("m1", &["config", "create", "after", "/etc/hostname"]).ok();
     let error = cluster.ctl("m1", &["leave"]).failure();

@@ -1,4 +1,5 @@
-//! The built-in cluster registry. Managers use it without configuration; other machines need its credentials.
+//! The built-in cluster registry. Managers use it without configuration; other machines need its
+//! credentials.
 
 use std::fs;
 use std::process::Command;
@@ -87,13 +88,15 @@ fn registry_access_requires_manager_role_or_credentials() {
     join(&cluster, "m3");
     let new_host = format!("{}:5000", cluster.address("m3"));
     eventually("the certificate is replaced for the new manager", || {
-        // The number of secrets is the same before the rotation, so check that it has started first.
+        // The number of secrets is the same before the rotation, so check that it has started
+        // first.
         let has_started = inspect("Hosts").contains(&new_host);
         let secrets = cluster.ctl("m1", &["secret", "ls", "-q"]).ok();
         let is_done = has_started && secrets.lines().count() == 3;
         if is_done { Ok(()) } else { Err(secrets) }
     });
-    // Pull by tag, because an image that is requested by digest could be fetched from a peer instead.
+    // Pull by tag, because an image that is requested by digest could be fetched from a peer
+    // instead.
     eventually("the new node pulls from the registry", || {
         let pulled = cluster.ctl("m3", &["pull", image]);
         if pulled.code == Some(0) { Ok(()) } else { Err(pulled.stderr) }

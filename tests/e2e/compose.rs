@@ -5,7 +5,8 @@ use std::path::Path;
 use support::{Cluster, Outcome};
 use tempfile::TempDir;
 
-/// Stack with a container that prints the values it received. `DEVICE` is replaced with a host directory.
+/// Stack with a container that prints the values it received. `DEVICE` is replaced with a host
+/// directory.
 const EDGE_CASE_STACK: &str = r#"
 version: "3.8"
 services:

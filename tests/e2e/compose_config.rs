@@ -1,4 +1,5 @@
-//! Compares `stack config` with `docker compose config`. Their defaults differ, so both outputs are converted to specs.
+//! Compares `stack config` with `docker compose config`. Their defaults differ, so both outputs are
+//! converted to specs.
 
 mod generated;
 mod written;
@@ -80,7 +81,8 @@ fn run<'a>(
     Outcome::run(command.envs(case.env.split_whitespace().filter_map(|pair| pair.split_once('='))))
 }
 
-/// Converts a rendered document, and removes the information that the output of Compose does not preserve.
+/// Converts a rendered document, and removes the information that the output of Compose does not
+/// preserve.
 fn meaning(text: &str) -> Result<Stack, String> {
     let (files, profiles) = (vec![Source::Stdin(text.to_owned())], vec!["*".to_owned()]);
     let options = LoadOptions { files, profiles, ..LoadOptions::new(HostFiles) };

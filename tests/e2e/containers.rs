@@ -252,7 +252,8 @@ fn log_options_and_restart_policies_work() {
     host.cluster.lab().start("m1").expect("failed to start daemon");
     host.wait_output(&format!("{inspect_state} back"), "running 0 ");
     docker("rm -f count tries busy back");
-    // The addresses of the removed containers were released, so the next container gets the first address again.
+    // The addresses of the removed containers were released, so the next container gets the first
+    // address again.
     assert!(docker("run --rm busybox ip addr").contains(" 172.17.0.2/16 "));
 }
 

@@ -1,5 +1,5 @@
-//! Recovery from state files that were corrupted while the daemon was down. Anything that does not depend on these files
-//! keeps working, and the log names each corrupted file.
+//! Recovery from state files that were corrupted while the daemon was down. Anything that does not
+//! depend on these files keeps working, and the log names each corrupted file.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Differential tests against a real Docker Engine. Generated container, network and volume configurations are sent to both
-//! engines, which must accept the same ones and return the same normalized `inspect` output.
+//! Differential tests against a real Docker Engine. Generated container, network and volume
+//! configurations are sent to both engines, which must accept the same ones and return the same
+//! normalized `inspect` output.
 
 mod generator;
 mod normalize;
@@ -13,7 +14,8 @@ use support::{Cluster, busybox};
 use self::generator::Options;
 use self::normalize::differences;
 
-/// Number of random combinations for each object type, in addition to one configuration for each option.
+/// Number of random combinations for each object type, in addition to one configuration for each
+/// option.
 const COMBINATIONS: usize = 60;
 
 /// An object type of the API.
@@ -98,8 +100,8 @@ fn start_swarmd() -> (Cluster, Docker) {
     (cluster, docker)
 }
 
-/// Describes how our result differs from the expected one. Docker reports many validation errors with status 500, for which
-/// any error status is equivalent.
+/// Describes how our result differs from the expected one. Docker reports many validation errors
+/// with status 500, for which any error status is equivalent.
 fn compare(kind: Kind, config: &Value, expected: &Creation, actual: &Creation) -> Vec<String> {
     match (expected, actual) {
         (Creation::Accepted(expected), Creation::Accepted(actual)) => {
@@ -133,8 +135,9 @@ fn summary(creation: &Creation) -> String {
     }
 }
 
-/// Checks each option, and then combinations of the options that passed. `check` returns whether the configuration was
-/// accepted, and the differences. Returns each distinct difference with the first configuration that showed it.
+/// Checks each option, and then combinations of the options that passed. `check` returns whether
+/// the configuration was accepted, and the differences. Returns each distinct difference with the
+/// first configuration that showed it.
 fn check_all(kind: Kind, check: impl Fn(&Value) -> (bool, Vec<String>)) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let mut failures = Vec::new();

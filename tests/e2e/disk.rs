@@ -1,4 +1,5 @@
-//! Full disks: running tasks continue, new ones are rejected with a reason, and the node recovers once space is available.
+//! Full disks: running tasks continue, new ones are rejected with a reason, and the node recovers
+//! once space is available.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +7,8 @@ use support::{Cluster, busybox, eventually};
 
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
 
-/// A small tmpfs that a test can fill, mounted over a daemon directory. Mounting it restarts the daemon.
+/// A small tmpfs that a test can fill, mounted over a daemon directory. Mounting it restarts the
+/// daemon.
 struct SmallDisk<'c> {
     cluster: &'c Cluster,
     node: &'static str,
@@ -152,7 +154,8 @@ fn full_worker_disk_rejects_images_and_drops_logs() {
     );
 }
 
-/// Waits until the log of a continuously printing service stops growing, which means its output is being dropped.
+/// Waits until the log of a continuously printing service stops growing, which means its output is
+/// being dropped.
 fn wait_logs_stalled(cluster: &Cluster, service: &str) {
     const QUIET_PERIOD: Duration = Duration::from_secs(1);
     let mut last = (String::new(), Instant::now());

@@ -1,4 +1,5 @@
-//! DNS remains available while the daemon is down and while one DNS server process hands over to another.
+//! DNS remains available while the daemon is down and while one DNS server process hands over to
+//! another.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,8 +13,8 @@ use support::{Cluster, Container, binary, eventually};
 use swarm_dns::stub::RESOLVER_ADDR;
 
 const DNS_BINARY: &str = "swarmd-dns";
-/// Time after which a query counts as lost. Queries are not retried, and this is shorter than the outage, so a query that
-/// waits for the daemon fails.
+/// Time after which a query counts as lost. Queries are not retried, and this is shorter than the
+/// outage, so a query that waits for the daemon fails.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Duration of the daemon outage.
 const OUTAGE_DURATION: Duration = Duration::from_secs(4);

@@ -1,4 +1,5 @@
-//! Dockerfile builds with the Docker CLI and the classic builder. See [`buildkit`] for BuildKit builds.
+//! Dockerfile builds with the Docker CLI and the classic builder. See [`buildkit`] for BuildKit
+//! builds.
 
 mod buildkit;
 mod entitlements;
@@ -28,8 +29,8 @@ impl Docker {
         Self { cluster, binary, dir, buildkit_env: "0" }
     }
 
-    /// Selects BuildKit and CLI plugins by their paths in the clients directory, along with their siblings. The first
-    /// match for a plugin applies.
+    /// Selects BuildKit and CLI plugins by their paths in the clients directory, along with their
+    /// siblings. The first match for a plugin applies.
     pub fn with_plugins(self, names: &[&str]) -> Self {
         let dir = |name: &&str| find_tool(name).with_file_name("");
         let dirs: Vec<PathBuf> = names.iter().map(dir).collect();

@@ -1,4 +1,5 @@
-//! Compatibility with well-known Docker container behavior: error messages, generated names, exit codes and events.
+//! Compatibility with well-known Docker container behavior: error messages, generated names, exit
+//! codes and events.
 
 use support::eventually;
 

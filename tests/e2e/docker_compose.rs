@@ -1,5 +1,5 @@
-//! Unmodified docker-compose v1, run with typical projects on a host that is not part of a cluster. The projects are in
-//! the `docker_compose` directory.
+//! Unmodified docker-compose v1, run with typical projects on a host that is not part of a cluster.
+//! The projects are in the `docker_compose` directory.
 
 use std::path::PathBuf;
 

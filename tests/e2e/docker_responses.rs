@@ -1,5 +1,6 @@
-//! Compares Docker API responses with recordings from a real Docker Engine in `tests/docker-engine`, captured for the
-//! same requests against the same small swarm. Run `cargo run --example record_docker` to update the recordings.
+//! Compares Docker API responses with recordings from a real Docker Engine in
+//! `tests/docker-engine`, captured for the same requests against the same small swarm. Run
+//! `cargo run --example record_docker` to update the recordings.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -123,7 +123,8 @@ fn container_access_level_applies_to_any_socket_path() {
             assert!(has_status, "{access}: {line}: {response}");
         }
     }
-    // Read-only clients can list processes, so environment variables, which may contain secrets, must be omitted.
+    // Read-only clients can list processes, so environment variables, which may contain secrets,
+    // must be omitted.
     let containers = send_as("full", "GET /containers/json");
     let id = containers
         .split("\"Id\":\"")

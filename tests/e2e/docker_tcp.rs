@@ -32,7 +32,8 @@ impl Clients {
         Outcome::run(command.current_dir(self.dir.path())).ok();
     }
 
-    /// Writes TLS files for a client that was not issued by a manager. The CA certificate is copied from the client `template`.
+    /// Writes TLS files for a client that was not issued by a manager. The CA certificate is copied
+    /// from the client `template`.
     fn forge_client(&self, name: &str, template: &str, certificate: &str, key: &str) {
         let client_dir = self.dir.path().join(name);
         std::fs::create_dir(&client_dir).expect("failed to create client directory");

@@ -1,9 +1,9 @@
 //! Builds realistic Dockerfiles and compares the images with Docker's.
 //!
 //! `dockerfiles/NAME.txt` is a listing of the image that Docker 20.10 with BuildKit built from
-//! `dockerfiles/NAME.Dockerfile`. If `DOCKERFILES_BY` is set to the address of a Docker daemon, that daemon runs the
-//! builds and the listings are regenerated. Listings for features that Docker 20.10 does not support are written
-//! manually.
+//! `dockerfiles/NAME.Dockerfile`. If `DOCKERFILES_BY` is set to the address of a Docker daemon,
+//! that daemon runs the builds and the listings are regenerated. Listings for features that Docker
+//! 20.10 does not support are written manually.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Encrypted networks: payloads never appear in plaintext on the wire, and encryption causes no data loss.
+//! Encrypted networks: payloads never appear in plaintext on the wire, and encryption causes no
+//! data loss.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -191,8 +192,8 @@ fn transfer(from: &Container, to: &Container, length: usize) {
     });
 }
 
-/// Returns the number of bytes to send in each direction. `cargo xtask bench transfer` overrides the default with a
-/// larger value.
+/// Returns the number of bytes to send in each direction. `cargo xtask bench transfer` overrides
+/// the default with a larger value.
 fn transfer_size() -> usize {
     let mib = std::env::var("SWARM_TRANSFER_MIB").ok().and_then(|text| text.parse().ok());
     mib.unwrap_or(16) << 20
@@ -210,7 +211,8 @@ fn transfer_is_intact_over_lossy_reordering_link() {
     start_echo_server(&remote);
     eventually("the containers can connect", || round_trip(&local, &remote.address()));
     let relay = Relay::start(&cluster, "m1");
-    // The relay makes w1's packets arrive at m1 from a new address, so m1 also sends its replies through the relay.
+    // The relay makes w1's packets arrive at m1 from a new address, so m1 also sends its replies
+    // through the relay.
     for (from, to) in [(&remote, &local), (&local, &remote)] {
         let start = std::time::Instant::now();
         transfer(from, to, transfer_size());
@@ -227,8 +229,9 @@ fn transfer_is_intact_over_lossy_reordering_link() {
 #[ignore = "needs root"]
 fn node_behind_nat_is_reachable() {
     let cluster = Cluster::with_busybox(1, 1);
-    // Simulate NAT: rewrite the source of w1's packets, and drop unsolicited packets to w1's real address. The rules use
-    // a separate conntrack zone, because NAT rules do not apply to flows that are already tracked.
+    // Simulate NAT: rewrite the source of w1's packets, and drop unsolicited packets to w1's real
+    // address. The rules use a separate conntrack zone, because NAT rules do not apply to flows
+    // that are already tracked.
     let address = cluster.address("w1");
     let (prefix, _) = address.rsplit_once('.').unwrap();
     let nat_setup = format!(

@@ -1,11 +1,13 @@
-//! Task containers: they outlive the daemon, enforce their limits, stop as requested and report how they exited.
+//! Task containers: they outlive the daemon, enforce their limits, stop as requested and report how
+//! they exited.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use support::{Cluster, eventually};
 
-/// Returns a temporary directory and a mount spec that binds it at `/flag`. Tests signal a task by creating files in it.
+/// Returns a temporary directory and a mount spec that binds it at `/flag`. Tests signal a task by
+/// creating files in it.
 fn flag_dir() -> (tempfile::TempDir, String) {
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let mount = format!("type=bind,source={},target=/flag", dir.path().display());
@@ -115,7 +117,8 @@ fn task_reports_exit_and_start_failures() {
     assert_eq!(cluster.wait_task_state("m1", "good", "Complete").error, "");
 }
 
-/// Reads a control file from a process's cgroup. `v1_file` and `v2_file` are the file names in cgroup v1 and v2.
+/// Reads a control file from a process's cgroup. `v1_file` and `v2_file` are the file names in
+/// cgroup v1 and v2.
 pub fn cgroup_value(pid: u32, controller: &str, v1_file: &str, v2_file: &str) -> String {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup"))
         .expect("failed to read cgroup membership");

@@ -1,5 +1,5 @@
-//! Known container escapes, attempted while the host executes commands and copies files. These are standalone containers
-//! without user namespaces, so root in the container is root on the host.
+//! Known container escapes, attempted while the host executes commands and copies files. These are
+//! standalone containers without user namespaces, so root in the container is root on the host.
 
 use std::fs;
 use std::path::Path;
@@ -179,7 +179,8 @@ fn build_mounts_and_symlinks_cannot_reach_host() {
         log
     };
     for (id, link) in ["/", host_dir].into_iter().enumerate() {
-        // Create the same directories with malicious symlinks twice: as /a and /b in a stage, and in two cache mounts.
+        // Create the same directories with malicious symlinks twice: as /a and /b in a stage, and
+        // in two cache mounts.
         let create_links =
             format!("mkdir -p /a /b{host_dir}; ln -sfn {link} /a/r; ln -sfn {host_dir} /b/dev");
         let caches =

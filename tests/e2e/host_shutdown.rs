@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::json;
 use support::{Cluster, Outcome, binary, eventually};
 
-/// Returns a script that appends `+NAME` to the file `/e/events` when it starts, and `-NAME` when it has handled `SIGQUIT`,
-/// which takes `delay` seconds.
+/// Returns a script that appends `+NAME` to the file `/e/events` when it starts, and `-NAME` when
+/// it has handled `SIGQUIT`, which takes `delay` seconds.
 fn recorder(name: &str, delay: &str) -> String {
     format!(
         "trap \"sleep {delay}; echo -{name} >> /e/events; exit 0\" QUIT; \

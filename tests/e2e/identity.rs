@@ -36,7 +36,8 @@ fn load_identity(cluster: &Cluster, node: &str) -> Identity {
     Identity::load(&dir).expect("failed to load identity").expect("node should have an identity")
 }
 
-/// Writes a root CA's certificate and key to a temporary directory. Returns the directory and both paths.
+/// Writes a root CA's certificate and key to a temporary directory. Returns the directory and both
+/// paths.
 fn write_root_files(root: &Root) -> (tempfile::TempDir, String, String) {
     let dir = tempfile::tempdir().expect("failed to create temp directory");
     let write = |name: &str, text: &str| {
@@ -161,7 +162,8 @@ fn rotation_waits_until_down_node_returns_or_is_removed() {
     cluster.lab().kill("w2").expect("failed to kill daemon");
     wait_status(&cluster, "m1", "w2 Down");
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "--detach"]).ok(), "");
-    // Start another rotation before this one completes, and then one more to a custom root. The last rotation takes precedence.
+    // Start another rotation before this one completes, and then one more to a custom root. The
+    // last rotation takes precedence.
     assert_eq!(cluster.ctl("m1", &["ca", "--rotate", "-d"]).ok(), "");
     let custom_root =
         Root::generate("mine", SystemTime::now()).expect("failed to generate root CA");

@@ -1,4 +1,5 @@
-//! The trust policy for standalone containers, builds and plugins, with real signatures in a real registry.
+//! The trust policy for standalone containers, builds and plugins, with real signatures in a real
+//! registry.
 
 use std::fs;
 

@@ -5,7 +5,8 @@ use support::{Cluster, GitServer, Outcome, cases, eventually, find_on_path};
 const IMAGE: &str = "localhost:5000/tools/app:1";
 const BUILT_SERVICE: &str = "services:\n  web:\n    build: .\n    deploy: {replicas: 0}\n";
 
-/// A manager with the cluster registry, and a worker. Commands run in the directory of the Git server.
+/// A manager with the cluster registry, and a worker. Commands run in the directory of the Git
+/// server.
 struct Fixture {
     cluster: Cluster,
     git: GitServer,

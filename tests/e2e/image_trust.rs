@@ -1,5 +1,5 @@
-//! Images as a trust boundary: which nodes can decide what an image name refers to, and which images workers and
-//! operators can read.
+//! Images as a trust boundary: which nodes can decide what an image name refers to, and which
+//! images workers and operators can read.
 
 use std::fs;
 use std::process::Command;
@@ -94,7 +94,8 @@ impl<'a> MaliciousWorker<'a> {
         response.map_or_else(|status| status.code(), |_| Code::Ok)
     }
 
-    /// Opens a session as the worker and returns whether it receives credentials for the cluster registry.
+    /// Opens a session as the worker and returns whether it receives credentials for the cluster
+    /// registry.
     fn receives_registry_credentials(&self) -> bool {
         self.runtime.block_on(async {
             let address = format!("{}:2377", self.cluster.address("m1"));

@@ -248,7 +248,8 @@ fn tasks_and_standalone_containers_share_default_bridge() {
     let listed = members.map(|member| member["IPv4Address"].as_str().unwrap().replace("/16", ""));
     assert_eq!(listed.collect::<BTreeSet<_>>(), expected);
     assert_eq!(expected.len(), 5, "addresses should be unique");
-    // Standalone containers keep the shared network and DNS server when the node leaves the cluster.
+    // Standalone containers keep the shared network and DNS server when the node leaves the
+    // cluster.
     shell("swarmctl leave --force").ok();
     shell(&format!("swarmctl exec box {}", ping(&bridge_address("later")))).ok();
     assert_eq!(cluster.find_pid("m1", "swarmd-dns"), Ok(dns_server));

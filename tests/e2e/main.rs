@@ -1,5 +1,5 @@
-//! End-to-end tests that run real daemons in a lab on the local kernel and drive them through the CLI. There is one
-//! module per topic. Each test creates and removes its own lab.
+//! End-to-end tests that run real daemons in a lab on the local kernel and drive them through the
+//! CLI. There is one module per topic. Each test creates and removes its own lab.
 #![forbid(unsafe_code)]
 #![allow(
     clippy::expect_used,

@@ -81,7 +81,8 @@ fn plugin_pid(plugin: &Rclone) -> Result<String, String> {
     Ok(dir.file_name().unwrap().to_str().unwrap().to_owned())
 }
 
-/// Clears the mounts in rclone's state file. rclone 1.73 deadlocks at startup if it has to restore one.
+/// Clears the mounts in rclone's state file. rclone 1.73 deadlocks at startup if it has to restore
+/// one.
 fn forget_active_mounts(pid: &str) {
     let path = format!("/proc/{pid}/root/cache/docker-plugin.state");
     let mut state: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

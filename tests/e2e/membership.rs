@@ -1,5 +1,6 @@
-//! Manager membership. Changes that would lose quorum are rejected with an error that shows the calculation. Managers
-//! are rediscovered after an address change, a lost Raft log is recovered, and commands are applied exactly once.
+//! Manager membership. Changes that would lose quorum are rejected with an error that shows the
+//! calculation. Managers are rediscovered after an address change, a lost Raft log is recovered,
+//! and commands are applied exactly once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -339,8 +340,8 @@ fn commands_apply_exactly_once_across_leader_kills() {
     );
 }
 
-/// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe because a command that
-/// fails to connect has no effect.
+/// Runs a command on `node`, retrying until its daemon accepts connections. Retrying is safe
+/// because a command that fails to connect has no effect.
 fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     eventually(&format!("{node} is up"), || {
         let outcome = cluster.ctl(node, args);
@@ -349,7 +350,8 @@ fn run_when_up(cluster: &Cluster, node: &str, args: &[&str]) -> Outcome {
     })
 }
 
-/// Creates, updates and removes a service. The assertions fail if a command is lost or applied twice.
+/// Creates, updates and removes a service. The assertions fail if a command is lost or applied
+/// twice.
 fn create_update_remove(cluster: &Cluster, node: &str, n: usize) {
     let name = format!("{node}-{n}");
     let flags = ["service", "create", "-d", "--no-resolve-image", "--replicas", "0", "--name"];

@@ -1,4 +1,5 @@
-//! Routing mesh and VIPs: client address preservation, port scoping, idle timeouts, and connection draining when tasks stop.
+//! Routing mesh and VIPs: client address preservation, port scoping, idle timeouts, and connection
+//! draining when tasks stop.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
@@ -12,7 +13,8 @@ type ProbeResult = Result<(IpAddr, String), String>;
 
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs TCP and UDP servers in a container until the test exits. Both reply with the client's address.
+/// Runs TCP and UDP servers in a container until the test exits. Both reply with the client's
+/// address.
 fn serve_peer_address(container: &Container, tcp_port: u16, udp_port: u16) {
     let (listener, socket) = container.in_netns(|| {
         let listener = TcpListener::bind(("0.0.0.0", tcp_port)).unwrap();

@@ -190,7 +190,8 @@ fn next_spans(listener: &TcpListener) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Extracts the trace IDs from an OTLP payload. Each span starts with a 16-byte trace ID, followed by its 8-byte span ID.
+/// Extracts the trace IDs from an OTLP payload. Each span starts with a 16-byte trace ID, followed
+/// by its 8-byte span ID.
 fn trace_ids(payload: &[u8]) -> BTreeSet<&[u8]> {
     let spans = payload.windows(20).filter(|bytes| bytes.starts_with(&[0x0a, 16]));
     spans.filter(|bytes| bytes.ends_with(&[0x12, 8])).map(|bytes| &bytes[2..18]).collect()

@@ -12,7 +12,8 @@ pub fn fetch_page(from: &Container, address: &str) -> Result<String, String> {
     from.in_netns(|| get(address, 80)).map(|body| body.trim_end().to_owned())
 }
 
-/// Starts a manager and a worker with the network `net`, a web service on the worker, and an idle client on the manager.
+/// Starts a manager and a worker with the network `net`, a web service on the worker, and an idle
+/// client on the manager.
 fn client_server_cluster() -> Cluster {
     let cluster = Cluster::with_busybox(1, 1);
     cluster.shell("m1", "swarmctl network create net").ok();

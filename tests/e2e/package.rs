@@ -85,7 +85,8 @@ fn packages_can_be_installed() {
 
     let staging = TempDir::with_prefix_in("swarm-package-", "/var/tmp")
         .expect("failed to create temp directory");
-    // All formats contain the same tree, so only the package from which a cluster runs needs the real binaries.
+    // All formats contain the same tree, so only the package from which a cluster runs needs the
+    // real binaries.
     let small = staging.path().join("small");
     create_small_binaries(&small);
     build_packages(&small, &staging.path().join("out"), &["rpm", "tar"]);

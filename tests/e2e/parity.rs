@@ -1,6 +1,8 @@
-//! Runs each `swarmctl` command and its `docker` counterpart on a manager and on a worker, and compares the results.
+//! Runs each `swarmctl` command and its `docker` counterpart on a manager and on a worker, and
+//! compares the results.
 //!
-//! A table is a sequence of [`Step`]s that removes everything it creates. It runs once for each CLI on each node.
+//! A table is a sequence of [`Step`]s that removes everything it creates. It runs once for each CLI
+//! on each node.
 
 mod cluster_objects;
 mod coverage;
@@ -18,10 +20,11 @@ const NODES: [&str; 2] = ["m1", "w1"];
 enum Step {
     /// A shell command that prepares the next steps or cleans up.
     Shell(&'static str),
-    /// A read-only command line. Both CLIs must succeed and print the same non-empty text, apart from column widths.
+    /// A read-only command line. Both CLIs must succeed and print the same non-empty text, apart
+    /// from column widths.
     Query(&'static str),
-    /// A command line that must succeed, a shell command that prints its effect, and the expected effect. The output of
-    /// the command line is in the file `out`.
+    /// A command line that must succeed, a shell command that prints its effect, and the expected
+    /// effect. The output of the command line is in the file `out`.
     Change(&'static str, &'static str, &'static str),
     /// A command line that must exit with this non-zero status.
     Exit(&'static str, i32),
@@ -37,7 +40,8 @@ impl Step {
     }
 }
 
-/// A manager and a worker that each run a task of the service `web` on the attachable overlay network `app`.
+/// A manager and a worker that each run a task of the service `web` on the attachable overlay
+/// network `app`.
 struct Fixture {
     cluster: Cluster,
     /// Working directory and home directory of the commands.
@@ -56,7 +60,8 @@ impl Fixture {
         Self { cluster, dir: tempfile::tempdir().unwrap() }
     }
 
-    /// Runs a shell command with both CLIs connected to `node`. `$MANAGER` is the Docker socket of the manager.
+    /// Runs a shell command with both CLIs connected to `node`. `$MANAGER` is the Docker socket of
+    /// the manager.
     fn shell(&self, node: &str, line: &str) -> Outcome {
         let socket = |node| format!("unix://{}", self.cluster.docker_socket(node).display());
         let mut command = DockerCli::for_node(&self.cluster, node)
@@ -107,7 +112,8 @@ impl Fixture {
         }
     }
 
-    /// Checks that both CLIs reject every command line of the table on the worker, because it is not a manager.
+    /// Checks that both CLIs reject every command line of the table on the worker, because it is
+    /// not a manager.
     fn assert_requires_manager(&self, table: &[Step]) {
         for line in table.iter().filter_map(|step| step.command_line()) {
             for cli in CLIS {

@@ -1,4 +1,5 @@
-//! `port-forward` connects local ports to containers on any node, whether or not their ports are published.
+//! `port-forward` connects local ports to containers on any node, whether or not their ports are
+//! published.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -98,7 +99,8 @@ fn forwards_concurrent_connections_with_half_close() {
     drop(eventually("the echo server is listening", || {
         connect_to_echo(forward.local_port).map_err(|error| error.to_string())
     }));
-    // BusyBox `nc` has a listen backlog of 1, so simultaneous connection attempts overflow it and can time out.
+    // BusyBox `nc` has a listen backlog of 1, so simultaneous connection attempts overflow it and
+    // can time out.
     let streams: Vec<TcpStream> = (0..CONNECTIONS)
         .map(|_| connect_to_echo(forward.local_port).expect("failed to connect"))
         .collect();

@@ -1,4 +1,5 @@
-//! `init USER@HOST`, `node add`, `node rm --uninstall` and `join-token --cloud-init`, against hosts with a real sshd.
+//! `init USER@HOST`, `node add`, `node rm --uninstall` and `join-token --cloud-init`, against hosts
+//! with a real sshd.
 
 use std::fs;
 use std::process::Command;
@@ -11,7 +12,8 @@ const SNAPSHOT: &str = "find /usr/local /etc/systemd/system /etc/sudoers.d /var/
      ls /proc/sys/net/ipv4/conf; nft list tables; ip rule; ip netns; \
      for pid in $(pgrep --ns $$ --nslist net ^swarm); do readlink /proc/$pid/exe; done; true";
 
-/// Runs after each `swarmctl` command on a host. Once the host has joined, it kills the sshd process of the session.
+/// Runs after each `swarmctl` command on a host. Once the host has joined, it kills the sshd
+/// process of the session.
 const DROP_CONNECTION: &str = r#"status=$?
 case "$*" in *" join "*)
     if rm /run/drop-connection 2>/dev/null; then
@@ -22,7 +24,8 @@ case "$*" in *" join "*)
 esac
 exit $status"#;
 
-/// Builds the packages from the real installation scripts. The padding makes an upload longer than an SSH handshake.
+/// Builds the packages from the real installation scripts. The padding makes an upload longer than
+/// an SSH handshake.
 const BUILD_PACKAGES: &str = r#"set -e
 mkdir -p release tree/share/swarm tree/lib/systemd deb/DEBIAN deb/usr
 cp -r "$1/systemd" tree/lib/systemd/system

@@ -9,7 +9,8 @@ use support::{Cluster, Container, eventually};
 
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 const PORT: u16 = 8094;
-/// Start of a PROXY protocol v2 header for TCP over IPv4: signature, command, address family and length.
+/// Start of a PROXY protocol v2 header for TCP over IPv4: signature, command, address family and
+/// length.
 const PROXY_HEADER_PREFIX: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
 
 /// Runs an echo server on port 80 of a container until the test exits.

@@ -1,4 +1,5 @@
-//! Disaster recovery: forcing a new cluster from the last manager and restoring snapshots. Also covers key rotation.
+//! Disaster recovery: forcing a new cluster from the last manager and restoring snapshots. Also
+//! covers key rotation.
 
 mod autolock;
 
@@ -75,7 +76,8 @@ fn assert_populated(cluster: &Cluster, node: &str) {
     assert_eq!(cluster.ctl(node, &["service", "ls", "--format", "{{.Name}}"]).ok(), "s");
 }
 
-/// Simulates the permanent loss of a manager: kills and disconnects it, and deletes its cluster state.
+/// Simulates the permanent loss of a manager: kills and disconnects it, and deletes its cluster
+/// state.
 fn destroy_manager(cluster: &Cluster, node: &str) {
     cluster.lab().kill(node).expect("failed to kill daemon");
     cluster.lab().disconnect(node).expect("failed to partition node");
@@ -106,7 +108,8 @@ fn force_new_cluster_keeps_state_and_containers() {
         before,
         "containers should have kept running"
     );
-    // Load the image again. Only m1 had the tag, because a node does not tag the images that it fetches for tasks.
+    // Load the image again. Only m1 had the tag, because a node does not tag the images that it
+    // fetches for tasks.
     cluster.load_busybox("m3");
     // The manager has a quorum again, and the worker has reconnected to it.
     cluster.create_service("m3", &["--name", "new", "--replicas", "2", "busybox", "sleep", "1000"]);

@@ -1,5 +1,5 @@
-//! Data that must be hidden from viewers, operators and the read-only socket: build secrets, volume credentials, and the
-//! environment, command line and logs of standalone containers.
+//! Data that must be hidden from viewers, operators and the read-only socket: build secrets, volume
+//! credentials, and the environment, command line and logs of standalone containers.
 
 use std::process::{Command, Stdio};
 

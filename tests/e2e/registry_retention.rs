@@ -42,7 +42,8 @@ fn count_layers(dir: &Path) -> usize {
     fs::read_dir(dir).unwrap().map(|entry| count(entry.unwrap())).sum()
 }
 
-/// Collects garbage while an image is pushed to new repositories, and returns the output and the pushed names.
+/// Collects garbage while an image is pushed to new repositories, and returns the output and the
+/// pushed names.
 fn collect_during_pushes(cluster: &Cluster, image: &str) -> (String, Vec<String>) {
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {

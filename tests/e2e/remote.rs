@@ -1,5 +1,5 @@
-//! Remote use of `swarmctl`: contexts, transports and role permissions. Lab nodes run in separate network namespaces, so
-//! the test process acts as a machine outside the cluster.
+//! Remote use of `swarmctl`: contexts, transports and role permissions. Lab nodes run in separate
+//! network namespaces, so the test process acts as a machine outside the cluster.
 
 mod operator;
 
@@ -58,7 +58,8 @@ impl RemoteUser {
         Outcome::run(&mut self.command(context, line))
     }
 
-    /// Waits until the client's requests succeed. The node needs a moment to obtain its certificate.
+    /// Waits until the client's requests succeed. The node needs a moment to obtain its
+    /// certificate.
     fn wait_authorized(&self, context: &str) {
         eventually(&format!("{context} is authorized"), || {
             let outcome = self.ctl(context, "service ls");
@@ -80,7 +81,8 @@ fn enforces_role_permissions() {
     remote.cluster.create_idle("other", "--constraint node.role==worker");
     remote.cluster.wait_running("m1", "other", 1);
     let create = format!("service create --label {STACK_LABEL} --name shop_web busybox sleep 1000");
-    // Each command, and whether it is allowed for a viewer, the operator of stack `shop`, and an admin.
+    // Each command, and whether it is allowed for a viewer, the operator of stack `shop`, and an
+    // admin.
     let cases = [
         (create.as_str(), [false, true, false]),
         ("service ls", [true, true, true]),
@@ -112,8 +114,8 @@ fn enforces_role_permissions() {
     ];
     for (line, allowed) in cases {
         for (name, allowed) in ["viewer", "ops", "admin"].into_iter().zip(allowed) {
-            // Skip the admin if the operator has already created or removed the object, because the command would fail
-            // for that reason.
+            // Skip the admin if the operator has already created or removed the object, because the
+            // command would fail for that reason.
             if name == "admin" && !allowed && line != "leave --force" {
                 continue;
             }

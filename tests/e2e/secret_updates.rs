@@ -31,7 +31,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Runs a shell command in the project directory. `$SOPS` is the path of `sops`, and `$M` is [`MARKER`].
+    /// Runs a shell command in the project directory. `$SOPS` is the path of `sops`, and `$M` is
+    /// [`MARKER`].
     fn shell(&self, line: &str) -> Outcome {
         let mut command = self.cluster.shell_command("m1", line);
         command.current_dir(self.dir.path()).env("SOPS", find_tool("sops")).env("M", MARKER);

@@ -63,8 +63,8 @@ fn secrets_exist_only_on_container_tmpfs() {
     assert_not_leaked(&cluster);
 }
 
-/// Checks that the secret is absent from command output, the files of all nodes, and the tmpfs mounts of nodes that do
-/// not run the task.
+/// Checks that the secret is absent from command output, the files of all nodes, and the tmpfs
+/// mounts of nodes that do not run the task.
 fn assert_not_leaked(cluster: &Cluster) {
     let outputs = [
         cluster.ctl("m1", &["secret", "inspect", "key"]).ok(),

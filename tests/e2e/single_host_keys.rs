@@ -1,4 +1,5 @@
-//! Compose keys that were designed for a single host: cgroup limits, GPUs and namespaces that are shared between services.
+//! Compose keys that were designed for a single host: cgroup limits, GPUs and namespaces that are
+//! shared between services.
 
 use support::{Cluster, Outcome, eventually};
 use tempfile::TempDir;

@@ -58,7 +58,8 @@ impl SshFixture {
         fixture
     }
 
-    /// Fills the only directory on the node's `PATH` with what the package installs, and the tools that its stub needs.
+    /// Fills the only directory on the node's `PATH` with what the package installs, and the tools
+    /// that its stub needs.
     fn install_node_programs(&self) {
         let dir = self.path("node-bin");
         fs::create_dir(&dir).expect("failed to create directory");
@@ -115,7 +116,8 @@ impl Drop for SshFixture {
     }
 }
 
-/// Returns the last line of stderr of a failed command. Earlier lines are diagnostics from ssh or the remote host.
+/// Returns the last line of stderr of a failed command. Earlier lines are diagnostics from ssh or
+/// the remote host.
 fn last_error_line(outcome: &Outcome) -> &str {
     assert_ne!(outcome.code, Some(0), "{outcome:#?}");
     outcome.stderr.trim_end().lines().last().unwrap_or_default()

@@ -19,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Upper bound on the number of writes by the client during one deployment.
 const MAX_STEPS: usize = 100;
 
-/// Returns a Compose file in which every object depends on `generation`. Each generation also replaces one service.
+/// Returns a Compose file in which every object depends on `generation`. Each generation also
+/// replaces one service.
 fn compose_file(generation: usize) -> String {
     let service = format!(
         "{{image: 'app:{generation}', configs: [conf], networks: [net{generation}], deploy: \
@@ -33,7 +34,8 @@ fn compose_file(generation: usize) -> String {
     )
 }
 
-/// Forwards connections from `path` to `daemon`, and reports each write of a client after forwarding it.
+/// Forwards connections from `path` to `daemon`, and reports each write of a client after
+/// forwarding it.
 fn start_relay(path: &Path, daemon: PathBuf) -> Receiver<()> {
     let listener = UnixListener::bind(path).expect("failed to listen");
     let (sender, steps) = mpsc::sync_channel(0);
@@ -57,8 +59,8 @@ fn start_relay(path: &Path, daemon: PathBuf) -> Receiver<()> {
     steps
 }
 
-/// Deploys through `node` and runs `fault` after the client's `step`-th write. Returns whether the client reached that
-/// step, and whether it succeeded.
+/// Deploys through `node` and runs `fault` after the client's `step`-th write. Returns whether the
+/// client reached that step, and whether it succeeded.
 fn deploy_with_fault(
     cluster: &Cluster,
     node: &str,
@@ -84,10 +86,11 @@ fn deploy_with_fault(
     (completed == step, client.wait().expect("failed to wait for swarmctl").success())
 }
 
-/// Asserts that all objects and the latest revision belong to one generation, and that no object of generation
-/// `attempted` exists unless it is that generation. Returns the generation.
+/// Asserts that all objects and the latest revision belong to one generation, and that no object of
+/// generation `attempted` exists unless it is that generation. Returns the generation.
 fn deployed_generation(cluster: &Cluster, node: &str, attempted: usize) -> usize {
-    // The request of a killed client may still be in flight, so read the services before and after the other objects.
+    // The request of a killed client may still be in flight, so read the services before and after
+    // the other objects.
     let [services, networks, configs, stack, _] = eventually("the stack can be read", || {
         let services = "service ls --format {{.Name}}={{.Image}}";
         let lines = [

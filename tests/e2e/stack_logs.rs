@@ -1,4 +1,5 @@
-//! `stack logs` merges the logs of all services in a stack, including services added while following.
+//! `stack logs` merges the logs of all services in a stack, including services added while
+//! following.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;

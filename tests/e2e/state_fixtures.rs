@@ -1,4 +1,5 @@
-//! The daemon loads the state directories of earlier versions. See `tests/fixtures/state/README.md`.
+//! The daemon loads the state directories of earlier versions. See
+//! `tests/fixtures/state/README.md`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

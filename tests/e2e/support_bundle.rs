@@ -40,7 +40,8 @@ fn read_archive(path: &Path) -> (String, String) {
     (tar("-tzf"), tar("-xzOf"))
 }
 
-/// Returns the secret parts of the join tokens and of m1's private key, and the prefixes of the cluster's keys.
+/// Returns the secret parts of the join tokens and of m1's private key, and the prefixes of the
+/// cluster's keys.
 fn generated_secrets(cluster: &Cluster) -> Vec<String> {
     let token = |role: &str| {
         let token = cluster.ctl("m1", &["join-token", "-q", role]).ok();

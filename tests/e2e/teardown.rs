@@ -1,5 +1,5 @@
-//! Removal of networks, secrets and services while their tasks are still stopping. Tasks keep their resources until they
-//! exit, but the names can be reused immediately.
+//! Removal of networks, secrets and services while their tasks are still stopping. Tasks keep their
+//! resources until they exit, but the names can be reused immediately.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -4,10 +4,12 @@ use std::process::Command;
 
 use support::{Cluster, Outcome, eventually, find_tool, isolate_network, postgres, workspace};
 
-/// Runs a Testcontainers program against the host, checks that it removed its containers, and returns its output.
+/// Runs a Testcontainers program against the host, checks that it removed its containers, and
+/// returns its output.
 fn run(cluster: &Cluster, test: &mut Command) -> String {
     test.env("DOCKER_HOST", format!("unix://{}", cluster.docker_socket("m1").display()));
-    // Ports are published on the lab host. Ryuk, the container reaper, is disabled because its image requires internet access.
+    // Ports are published on the lab host. Ryuk, the container reaper, is disabled because its
+    // image requires internet access.
     test.env("TESTCONTAINERS_HOST_OVERRIDE", cluster.address("m1"));
     test.env("TESTCONTAINERS_RYUK_DISABLED", "true");
     let output = Outcome::run(test).ok();

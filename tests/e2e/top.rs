@@ -1,4 +1,5 @@
-//! Rendering and key bindings of `top`. The tests run it in `tmux`, which can capture the screen contents.
+//! Rendering and key bindings of `top`. The tests run it in `tmux`, which can capture the screen
+//! contents.
 
 use std::path::PathBuf;
 use std::process::Command;

@@ -81,7 +81,8 @@ impl WebUi {
         stream
     }
 
-    /// Sends a request and returns the response head and body. Fails with the status code if it is not 200.
+    /// Sends a request and returns the response head and body. Fails with the status code if it is
+    /// not 200.
     fn request(
         &self,
         method: &str,
@@ -298,7 +299,8 @@ fn live_view_survives_manager_failover_and_reports_staleness() {
     wait_for_line(&is_fresh).expect("expected an up-to-date status after failover");
 }
 
-/// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the script requests.
+/// Runs a scenario from `ui/browser.py` in a browser, calling `on_action` for each action that the
+/// script requests.
 fn run_browser(scenario: &str, address: &str, extra_args: &[&str], on_action: impl Fn(&str)) {
     run_script("browser.py", scenario, address, extra_args, on_action);
 }

@@ -2,8 +2,8 @@
 
 use support::{Cluster, eventually};
 
-/// Arguments for a task that appends its start and stop, with the version `$V`, to a journal file on a volume shared by
-/// all tasks.
+/// Arguments for a task that appends its start and stop, with the version `$V`, to a journal file
+/// on a volume shared by all tasks.
 const JOURNAL_TASK_ARGS: &str = "--mount type=volume,source=journal,target=/j busybox sh -c \
     'echo start $V >>/j/log; trap \"echo stop $V >>/j/log; exit 0\" TERM; \
      while :; do sleep 0.05; done'";
@@ -79,8 +79,8 @@ fn failed_update_pauses_and_keeps_remaining_tasks() {
     let cluster = Cluster::with_busybox(1, 0);
     create_journal_service(&cluster, "--replicas 4 --update-failure-action pause");
     cluster.wait_running("m1", "web", 4);
-    // The update proceeds to the next slot once a new task has started and the delay has elapsed. Use a long delay, so
-    // that the failure pauses the update first.
+    // The update proceeds to the next slot once a new task has started and the delay has elapsed.
+    // Use a long delay, so that the failure pauses the update first.
     let flags = "update --update-monitor 5s --update-delay 5s ";
     let failed = cluster.shell("m1", &FAILING_UPDATE.replace("update ", flags));
     assert_eq!(failed.code, Some(1), "{failed:?}");

@@ -16,7 +16,8 @@ fn host_uid(container: &Container) -> u32 {
 #[ignore = "needs root"]
 fn private_userns_supports_ports_health_checks_and_net_admin() {
     let cluster = Cluster::with_busybox(1, 0);
-    // A single service covers a privileged port, a non-root user, a health check, DNS and `CAP_NET_ADMIN`.
+    // A single service covers a privileged port, a non-root user, a health check, DNS and
+    // `CAP_NET_ADMIN`.
     let line = "ip link add left type veth peer name right && ip link set left up && \
                 mkdir -p /www && echo mine > /www/index.html && \
                 exec httpd -f -p 80 -u 33:33 -h /www";

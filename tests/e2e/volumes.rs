@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use support::{Cluster, eventually};
 
-/// Creates the service `name` with the volume `name` at /data, and waits until it runs on `node`. The constraint that
-/// selects the node is removed afterwards.
+/// Creates the service `name` with the volume `name` at /data, and waits until it runs on `node`.
+/// The constraint that selects the node is removed afterwards.
 fn create_stateful(cluster: &Cluster, name: &str, node: &str, mount_options: &str) {
     let constraint = format!("node.hostname=={node}");
     let mount = format!("--mount 'src={name},dst=/data{mount_options}'");

@@ -1,7 +1,7 @@
-//! Measures the memory of the socket keeper (`swarmd-sockets`) and the Docker API latency of large lists: all services
-//! in a cluster and all containers on a node. Prints one tab-separated line per metric (name, unit, values) for `cargo
-//! xtask bench api`. Requires root and the binaries in `SWARM_BIN_DIR`. Optional arguments override the number of
-//! services and containers.
+//! Measures the memory of the socket keeper (`swarmd-sockets`) and the Docker API latency of large
+//! lists: all services in a cluster and all containers on a node. Prints one tab-separated line per
+//! metric (name, unit, values) for `cargo xtask bench api`. Requires root and the binaries in
+//! `SWARM_BIN_DIR`. Optional arguments override the number of services and containers.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};

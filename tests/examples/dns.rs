@@ -1,7 +1,8 @@
-//! Measures DNS propagation latency: the time until a service change is visible in every node's resolver. Uses a lab of
-//! three managers, each with a container that queries continuously. Timing starts before the command is run, so it
-//! includes the Raft commit. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench dns`.
-//! Requires root and the binaries in `SWARM_BIN_DIR`.
+//! Measures DNS propagation latency: the time until a service change is visible in every node's
+//! resolver. Uses a lab of three managers, each with a container that queries continuously. Timing
+//! starts before the command is run, so it includes the Raft commit. Prints one tab-separated line
+//! per metric (name, unit, values) for `cargo xtask bench dns`. Requires root and the binaries in
+//! `SWARM_BIN_DIR`.
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
@@ -60,7 +61,8 @@ fn main() {
     print_percentiles("DNS record of a stopping task is removed on a node", remove_latencies);
 }
 
-/// Returns the milliseconds from the start of `command` until each node's resolver returns `expected` addresses for `name`.
+/// Returns the milliseconds from the start of `command` until each node's resolver returns
+/// `expected` addresses for `name`.
 fn measure_propagation(
     cluster: &Cluster,
     command: &str,

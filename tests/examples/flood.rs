@@ -1,6 +1,7 @@
-//! Floods a manager concurrently as an anonymous peer, as a viewer and through the read-only socket. Prints one line per
-//! metric for `cargo xtask bench flood` and exits with an error if a target is missed. Requires root and the binaries in
-//! `SWARM_BIN_DIR`. The only argument is the duration in seconds.
+//! Floods a manager concurrently as an anonymous peer, as a viewer and through the read-only
+//! socket. Prints one line per metric for `cargo xtask bench flood` and exits with an error if a
+//! target is missed. Requires root and the binaries in `SWARM_BIN_DIR`. The only argument is the
+//! duration in seconds.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::process::ExitCode;
@@ -42,8 +43,8 @@ fn main() -> ExitCode {
         std::thread::sleep(SAMPLE_INTERVAL);
     }
     drop((viewer, flood));
-    // A lost session appears in the log only when the worker opens a new one. Add the nodes that are still down, which
-    // have not done so yet.
+    // A lost session appears in the log only when the worker opens a new one. Add the nodes that
+    // are still down, which have not done so yet.
     let nodes = cluster.ctl("m1", &["node", "ls", "--format", "{{.Status}}"]).ok();
     let down = nodes.lines().filter(|status| *status != "Ready").count();
     let lost = session_count(&cluster) - initial_sessions + down;

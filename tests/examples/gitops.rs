@@ -1,6 +1,7 @@
-//! Measures stacks that follow a repository over HTTP: the time from a webhook to a running new task, and the leader's CPU usage
-//! with 50 unchanged stacks. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench gitops`.
-//! Requires root and the binaries in `SWARM_BIN_DIR`, and takes about twelve minutes.
+//! Measures stacks that follow a repository over HTTP: the time from a webhook to a running new
+//! task, and the leader's CPU usage with 50 unchanged stacks. Prints one tab-separated line per
+//! metric (name, unit, values) for `cargo xtask bench gitops`. Requires root and the binaries in
+//! `SWARM_BIN_DIR`, and takes about twelve minutes.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::thread::sleep;
@@ -11,7 +12,8 @@ use swarm_api::gitops::DEFAULT_INTERVAL;
 
 const STACK_COUNT: usize = 50;
 const PUSH_COUNT: usize = 10;
-/// Interval at which the benchmark looks for the new task. Each check starts a process, which competes with the daemon.
+/// Interval at which the benchmark looks for the new task. Each check starts a process, which
+/// competes with the daemon.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Duration of the measurement without stacks.
@@ -54,7 +56,8 @@ fn follow(cluster: &Cluster, git: &GitServer, stack: &str, compose: &str) {
     cluster.shell("m1", &format!("swarmctl stack follow {flags} {stack} {url}")).ok();
 }
 
-/// Pushes a commit, and returns the seconds from the start of the webhook request until the new container runs.
+/// Pushes a commit, and returns the seconds from the start of the webhook request until the new
+/// container runs.
 fn push_to_task(cluster: &Cluster, git: &GitServer, version: usize) -> String {
     cluster.wait_running("m1", "app_web", 1);
     git.push("app", &compose(1, version));
@@ -85,7 +88,8 @@ fn cpu_ticks(pid: i32) -> f64 {
     let text =
         std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("process should be running");
     let (_, fields) = text.rsplit_once(')').expect("stat should contain the name in parentheses");
-    // Fields 14 to 17 (utime, stime, cutime and cstime). The first two fields precede the closing parenthesis.
+    // Fields 14 to 17 (utime, stime, cutime and cstime). The first two fields precede the closing
+    // parenthesis.
     let times = fields.split_whitespace().skip(11).take(4);
     times.map(|time| time.parse::<f64>().expect("expected a number")).sum()
 }

@@ -1,6 +1,6 @@
-//! Measures the response time of a service that is scaled to zero, and counts the requests that fail while it falls asleep. Uses
-//! a lab of one manager and one worker. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench
-//! http-wake`.
+//! Measures the response time of a service that is scaled to zero, and counts the requests that
+//! fail while it falls asleep. Uses a lab of one manager and one worker. Prints one tab-separated
+//! line per metric (name, unit, values) for `cargo xtask bench http-wake`.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::thread::park_timeout;
@@ -10,7 +10,8 @@ use support::{Cluster, eventually, fetch};
 
 const SAMPLES: usize = 10;
 const RACING_REQUESTS: usize = 40;
-/// Range of the time from a request to the scale-down: the idle period, and the delays of the reports and of the check.
+/// Range of the time from a request to the scale-down: the idle period, and the delays of the
+/// reports and of the check.
 const SCALE_DOWN_MS: std::ops::Range<u64> = 1500..4000;
 
 fn main() {

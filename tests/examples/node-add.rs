@@ -1,6 +1,6 @@
-//! Measures `swarmctl node add` of five lab hosts, and fails if it misses its target. Prints one tab-separated line per
-//! metric for `cargo xtask bench node-add`. Requires root, the binaries in `SWARM_BIN_DIR`, and their packages in the
-//! directory `SWARM_PACKAGE_DIR`.
+//! Measures `swarmctl node add` of five lab hosts, and fails if it misses its target. Prints one
+//! tab-separated line per metric for `cargo xtask bench node-add`. Requires root, the binaries in
+//! `SWARM_BIN_DIR`, and their packages in the directory `SWARM_PACKAGE_DIR`.
 #![allow(clippy::expect_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};

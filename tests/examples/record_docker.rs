@@ -1,7 +1,8 @@
-//! Records an engine's responses to the requests in `tests/docker-engine/scenario.jsonl`. The engine must be the only
-//! manager of a new swarm and have the image `busybox:latest`.
+//! Records an engine's responses to the requests in `tests/docker-engine/scenario.jsonl`. The
+//! engine must be the only manager of a new swarm and have the image `busybox:latest`.
 //!
-//! `cargo run --package swarm-tests --example record_docker -- /var/run/docker.sock > tests/docker-engine/recorded.jsonl`
+//! `cargo run --package swarm-tests --example record_docker -- /var/run/docker.sock >
+//! tests/docker-engine/recorded.jsonl`
 
 use std::path::Path;
 

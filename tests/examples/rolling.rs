@@ -1,7 +1,8 @@
-//! Measures the impact of rolling updates, a node drain and a node failure on the clients of an nginx service. Uses a
-//! lab of three managers and a worker, and sends 1,000 requests per second through every node's published port and the
-//! virtual IP. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench rolling UPDATES`.
-//! Requires root, the binaries in `SWARM_BIN_DIR`, and the nginx image archive as the second argument.
+//! Measures the impact of rolling updates, a node drain and a node failure on the clients of an
+//! nginx service. Uses a lab of three managers and a worker, and sends 1,000 requests per second
+//! through every node's published port and the virtual IP. Prints one tab-separated line per metric
+//! (name, unit, values) for `cargo xtask bench rolling UPDATES`. Requires root, the binaries in
+//! `SWARM_BIN_DIR`, and the nginx image archive as the second argument.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};
@@ -87,7 +88,8 @@ fn time_drain(cluster: &Cluster) -> f64 {
     elapsed
 }
 
-/// Partitions the worker while it runs tasks. Returns the seconds until all tasks run on other nodes.
+/// Partitions the worker while it runs tasks. Returns the seconds until all tasks run on other
+/// nodes.
 fn measure_failover(cluster: &Cluster, round: usize) -> f64 {
     let name = format!("lost{round}");
     let tasks = 2 * NODES.len();

@@ -1,6 +1,7 @@
-//! Measures `swarmctl scan` with 1,000 services, including the start of the command. The services have no tasks, and share
-//! 20 images with 200 findings each, which the real Syft and Grype produce. Prints one tab-separated line per metric (name,
-//! unit, values) for `cargo xtask bench scan`.
+//! Measures `swarmctl scan` with 1,000 services, including the start of the command. The services
+//! have no tasks, and share 20 images with 200 findings each, which the real Syft and Grype
+//! produce. Prints one tab-separated line per metric (name, unit, values) for
+//! `cargo xtask bench scan`.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::time::{Duration, Instant};

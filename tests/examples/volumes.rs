@@ -1,5 +1,6 @@
-//! Measures volume moves against rsync over the same link, and backups against restic. Prints one tab-separated line per
-//! metric (name, unit, values) for `cargo xtask bench volumes`. Requires root and the binaries in `SWARM_BIN_DIR`.
+//! Measures volume moves against rsync over the same link, and backups against restic. Prints one
+//! tab-separated line per metric (name, unit, values) for `cargo xtask bench volumes`. Requires
+//! root and the binaries in `SWARM_BIN_DIR`.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use support::{BackgroundProcess, Cluster, Outcome, eventually, find_tool, isolat
 const LARGE_FILES: &str = "for i in $(seq 16); do head -c 125000000 /dev/urandom > f$i; done";
 const SMALL_FILES: &str = "for d in $(seq 200); do mkdir d$d; \
     head -c 2000000 /dev/urandom | split -b 2000 -a 3 - d$d/; done";
-/// Appends the uptime to a file every 50 ms. Once /data/change exists, also rewrites 1% of the large files in 8 KiB pages.
+/// Appends the uptime to a file every 50 ms. Once /data/change exists, also rewrites 1% of the
+/// large files in 8 KiB pages.
 const WORKLOAD: &str = "(until rm /data/change 2>/dev/null; do usleep 50000; done; \
     for i in $(seq 320); do dd if=/dev/urandom of=/data/f$((i % 16 + 1)) bs=8k count=8 \
     seek=$((RANDOM % 15000)) conv=notrunc 2>/dev/null; done) & \

@@ -1,6 +1,7 @@
-//! Measures the web UI of a manager with hundreds of services: browser paint time, and the manager's CPU usage with 100
-//! open pages and occasional service changes. Prints one tab-separated line per metric (name, unit, values) for `cargo
-//! xtask bench web-ui`. Requires root, a browser and the binaries in `SWARM_BIN_DIR`.
+//! Measures the web UI of a manager with hundreds of services: browser paint time, and the
+//! manager's CPU usage with 100 open pages and occasional service changes. Prints one tab-separated
+//! line per metric (name, unit, values) for `cargo xtask bench web-ui`. Requires root, a browser
+//! and the binaries in `SWARM_BIN_DIR`.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "benchmarks panic on failure")]
 
 use std::io::{BufRead, BufReader};

@@ -1,4 +1,5 @@
-//! The checks after a run: the cluster has converged, and it releases everything when the workloads are removed.
+//! The checks after a run: the cluster has converged, and it releases everything when the workloads
+//! are removed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -8,8 +9,8 @@ use crate::report::Invariant;
 use crate::run::{LONG_LIVED_NODES, Run};
 use crate::usage::{self, Resource, Sample};
 
-/// Usage that may remain on a node without workloads, compared with the empty cluster. The descriptors cover the connections
-/// of a node that has become the leader.
+/// Usage that may remain on a node without workloads, compared with the empty cluster. The
+/// descriptors cover the connections of a node that has become the leader.
 const RESIDUES: [(Resource, u64); 4] = [
     (Resource::Shims, 0),
     (Resource::Mounts, 0),

@@ -1,4 +1,5 @@
-//! PostgreSQL on a managed volume that moves between workers, with a client that writes through the published port.
+//! PostgreSQL on a managed volume that moves between workers, with a client that writes through the
+//! published port.
 
 use std::collections::BTreeSet;
 use std::process::Command;

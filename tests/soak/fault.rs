@@ -53,7 +53,8 @@ pub fn inject(run: &Run, client: &HttpsClient) {
     }
 }
 
-/// Selects the leader or the database's node for a quarter of the faults each, and otherwise any node.
+/// Selects the leader or the database's node for a quarter of the faults each, and otherwise any
+/// node.
 fn select_victim(run: &Run, cause: Cause, rng: &mut StdRng) -> String {
     let mut candidates = run.nodes();
     candidates.retain(|node| cause == Cause::Partition || !LONG_LIVED_NODES.contains(node));

@@ -1,4 +1,5 @@
-//! HTTPS clients, which request the routes through every node. They verify the certificate and never retry.
+//! HTTPS clients, which request the routes through every node. They verify the certificate and
+//! never retry.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,5 @@
-//! Writes to the cluster state: configs are created and removed, and every acknowledged change must stay visible.
+//! Writes to the cluster state: configs are created and removed, and every acknowledged change must
+//! stay visible.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +12,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Number of configs that are kept, so that each is checked across several faults.
 const WINDOW: usize = 120;
 
-/// The acknowledged changes. A config whose request failed is in neither set, because its state is unknown.
+/// The acknowledged changes. A config whose request failed is in neither set, because its state is
+/// unknown.
 #[derive(Default)]
 struct Ledger {
     present: BTreeSet<u32>,
@@ -19,7 +21,8 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// Returns the changes that `listed` contradicts, and forgets them so that each is reported once.
+    /// Returns the changes that `listed` contradicts, and forgets them so that each is reported
+    /// once.
     fn take_lost(&mut self, listed: &BTreeSet<u32>) -> Vec<String> {
         let missing = self.present.difference(listed).map(|id| format!("config {id} is missing"));
         let back = self.removed.intersection(listed).map(|id| format!("config {id} reappeared"));

@@ -1,5 +1,6 @@
-//! Soak test: a cluster of real daemons runs a mixed workload while daemons are killed, nodes are partitioned and hosts are
-//! rebooted. Invoked by `cargo xtask soak`. Requires root and the binaries in `SWARM_BIN_DIR`.
+//! Soak test: a cluster of real daemons runs a mixed workload while daemons are killed, nodes are
+//! partitioned and hosts are rebooted. Invoked by `cargo xtask soak`. Requires root and the
+//! binaries in `SWARM_BIN_DIR`.
 //!
 //! - [`https`], [`database`], [`ledger`], [`release`]: the workloads.
 //! - [`fault`]: the fault injector.

@@ -1,4 +1,5 @@
-//! New versions of two web services: `web` is built and updated with the CLI, and `shop` follows a Git repository.
+//! New versions of two web services: `web` is built and updated with the CLI, and `shop` follows a
+//! Git repository.
 
 use std::time::Duration;
 
@@ -73,7 +74,8 @@ impl Releases {
         self.git.push("shop", SHOP)
     }
 
-    /// Builds and rolls out versions of `web` until the run ends. After each, removes the unused images of three nodes.
+    /// Builds and rolls out versions of `web` until the run ends. After each, removes the unused
+    /// images of three nodes.
     pub fn build_and_update(&self, run: &Run, client: &HttpsClient) {
         let mut version = 0;
         let nodes = run.nodes();
@@ -94,7 +96,8 @@ impl Releases {
         }
     }
 
-    /// Pushes versions of `shop` until the run ends. The leader must deploy each without further commands.
+    /// Pushes versions of `shop` until the run ends. The leader must deploy each without further
+    /// commands.
     pub fn push_commits(&self, run: &Run, client: &HttpsClient) {
         let mut version = 0;
         while run.pause(INTERVAL) {

@@ -104,7 +104,8 @@ impl Run {
         output(self.cluster.shell(node, &line))
     }
 
-    /// Loads an image and runs it once, so that unpacking its layers does not count as growth later.
+    /// Loads an image and runs it once, so that unpacking its layers does not count as growth
+    /// later.
     pub fn load_image(&self, node: &str, archive: &Path, name: &str) {
         self.ctl(node, &format!("image load -q -i {}", archive.display())).unwrap();
         self.ctl(node, &format!("run --rm {name} sh -c :")).unwrap();

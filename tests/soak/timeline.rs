@@ -1,4 +1,5 @@
-//! Outages and requests, and the rule that decides whether an outage explains a failure. Times are offsets from the start.
+//! Outages and requests, and the rule that decides whether an outage explains a failure. Times are
+//! offsets from the start.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -60,7 +61,8 @@ pub struct Request {
 }
 
 impl Outage {
-    /// Returns whether the node rejects requests of this kind. Clients avoid such a node, as a load balancer does.
+    /// Returns whether the node rejects requests of this kind. Clients avoid such a node, as a load
+    /// balancer does.
     pub fn disables_node_for(&self, kind: Kind) -> bool {
         match self.cause {
             Cause::Kill => !matches!(kind, Kind::Https | Kind::Sql),

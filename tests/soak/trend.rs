@@ -1,5 +1,5 @@
-//! Decides whether resource usage is flat, by comparing the medians of the second and the last quarter of a run. The first
-//! quarter is the warm-up.
+//! Decides whether resource usage is flat, by comparing the medians of the second and the last
+//! quarter of a run. The first quarter is the warm-up.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,9 +1,10 @@
-//! Runs several test cases on one fixture. Each test is a separate process, so this is the only way to share a cluster.
+//! Runs several test cases on one fixture. Each test is a separate process, so this is the only way
+//! to share a cluster.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Calls each of the listed functions with a reference to the fixture, in order. Continues after a failure, and then
-/// panics with the names of the failed cases.
+/// Calls each of the listed functions with a reference to the fixture, in order. Continues after a
+/// failure, and then panics with the names of the failed cases.
 #[macro_export]
 macro_rules! cases {
     ($fixture:expr, [$($case:ident),+ $(,)?]) => {{

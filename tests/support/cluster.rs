@@ -122,7 +122,8 @@ impl Cluster {
         Outcome::run(&mut self.ctl_command(node, args))
     }
 
-    /// Builds the command `swarmctl ARGS` for `node`, for tests that interact with the running process.
+    /// Builds the command `swarmctl ARGS` for `node`, for tests that interact with the running
+    /// process.
     pub fn ctl_command(&self, node: &str, args: &[&str]) -> Command {
         let mut command = Command::new(binary("swarmctl"));
         command
@@ -151,7 +152,8 @@ impl Cluster {
         host.unwrap_or_else(|| panic!("no node {node}")).address.to_string()
     }
 
-    /// Kills a node's daemon and assigns its host a new address, which is returned. The caller must restart the daemon.
+    /// Kills a node's daemon and assigns its host a new address, which is returned. The caller must
+    /// restart the daemon.
     pub fn move_host(&mut self, node: &str) -> String {
         let host = self.lab.hosts().iter().find(|h| h.name == node);
         let [a, b, c, last] = host.unwrap_or_else(|| panic!("no node {node}")).address.octets();
@@ -195,7 +197,8 @@ impl Cluster {
         });
     }
 
-    /// Returns the name and node of each task of a service with both a current and desired state of running.
+    /// Returns the name and node of each task of a service with both a current and desired state of
+    /// running.
     pub fn running_tasks(&self, node: &str, service: &str) -> Vec<(String, String)> {
         let format = "{{.Name}}|{{.Node}}|{{.DesiredState}}|{{.CurrentState}}";
         let output = self.ctl(node, &["service", "ps", "--format", format, service]).stdout;

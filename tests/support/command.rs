@@ -11,7 +11,8 @@ pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ should have a parent directory")
 }
 
-/// Returns the path of a binary under test, in `$SWARM_BIN_DIR` or the target directory of the test.
+/// Returns the path of a binary under test, in `$SWARM_BIN_DIR` or the target directory of the
+/// test.
 pub fn binary(name: &str) -> PathBuf {
     let dir = match std::env::var_os(BIN_DIR_ENV) {
         Some(dir) => PathBuf::from(dir),
@@ -65,7 +66,8 @@ impl Outcome {
         self.stdout.trim_end().to_owned()
     }
 
-    /// Returns the error message. Panics unless the command failed with exactly one line on standard error.
+    /// Returns the error message. Panics unless the command failed with exactly one line on
+    /// standard error.
     pub fn failure(self) -> String {
         assert!(matches!(self.code, Some(code) if code != 0), "{self:#?}");
         let error = self.stderr.trim_end().to_owned();

@@ -1,5 +1,5 @@
-//! Docker Engine API client over a Unix socket. [`scenario`] creates the same small swarm on any engine, and [`shape`]
-//! compares the structure of the responses.
+//! Docker Engine API client over a Unix socket. [`scenario`] creates the same small swarm on any
+//! engine, and [`shape`] compares the structure of the responses.
 
 mod cli;
 mod reference;

@@ -1,5 +1,5 @@
-//! Clients that flood a lab's manager with requests, for tests and for `cargo xtask bench flood`. They run until the
-//! [`Flood`] is dropped.
+//! Clients that flood a lab's manager with requests, for tests and for `cargo xtask bench flood`.
+//! They run until the [`Flood`] is dropped.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -106,7 +106,8 @@ impl Flood {
         self.0.block_on(future)
     }
 
-    /// Creates an API client with `role` and returns a connection to port 2376 of `node` as soon as the node accepts it.
+    /// Creates an API client with `role` and returns a connection to port 2376 of `node` as soon as
+    /// the node accepts it.
     pub fn create_client(&self, cluster: &Cluster, node: &str, name: &str, role: &str) -> Client {
         let directory = TempDir::new().expect("failed to create temp directory");
         let line = format!("swarmctl client create --role {role} --output files {name}");
@@ -190,8 +191,8 @@ impl Flood {
         responses
     }
 
-    /// Spawns a task that calls `attempt` in a loop. `attempt` returns whether the request was rejected, or `None` if
-    /// there was no response.
+    /// Spawns a task that calls `attempt` in a loop. `attempt` returns whether the request was
+    /// rejected, or `None` if there was no response.
     fn spawn_loop<F>(
         &self,
         responses: &Arc<ResponseCounts>,
@@ -258,8 +259,8 @@ async fn list_tasks(client: Client) -> Option<bool> {
 
 async fn get(socket: PathBuf, path: String) -> Option<bool> {
     let mut stream = UnixStream::connect(socket).await.ok()?;
-    // Ignore write errors. Above its connection limit, the server responds and closes the connection without reading the
-    // request.
+    // Ignore write errors. Above its connection limit, the server responds and closes the
+    // connection without reading the request.
     let _: io::Result<()> =
         stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await;
 

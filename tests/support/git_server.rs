@@ -1,5 +1,5 @@
-//! A Git server on a lab host: `git http-backend` behind a web server with basic authentication, and sshd. The servers exit with
-//! the lab.
+//! A Git server on a lab host: `git http-backend` behind a web server with basic authentication,
+//! and sshd. The servers exit with the lab.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -38,7 +38,8 @@ impl GitServer {
         server
     }
 
-    /// Starts sshd on `node`, which must be the node of the HTTP server. Creates the files `user_key` and `known_hosts`.
+    /// Starts sshd on `node`, which must be the node of the HTTP server. Creates the files
+    /// `user_key` and `known_hosts`.
     pub fn start_ssh(&self, cluster: &Cluster, node: &str) {
         let dir = self.dir.display();
         let sshd = find_on_path("sshd");
@@ -63,7 +64,8 @@ impl GitServer {
         format!("ssh://root@{}:{SSH_PORT}{}/{repository}.git", self.address, self.dir.display())
     }
 
-    /// Returns a path in the server's directory. The working copy of a repository has the repository's name.
+    /// Returns a path in the server's directory. The working copy of a repository has the
+    /// repository's name.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
@@ -81,7 +83,8 @@ impl GitServer {
         fs::remove_file(self.path(name)).expect("failed to remove file");
     }
 
-    /// Commits the working copy with this `compose.yaml` and pushes it. Creates the repository if needed. Returns the commit ID.
+    /// Commits the working copy with this `compose.yaml` and pushes it. Creates the repository if
+    /// needed. Returns the commit ID.
     pub fn push(&self, repository: &str, compose: &str) -> String {
         self.commit(repository, compose, "")
     }

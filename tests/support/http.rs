@@ -7,7 +7,8 @@ use std::time::Duration;
 
 /// Response timeout. It is short because tests retry until a condition is met.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout of an [`HttpConnection`]. It is longer than the proxy holds a request while a task starts.
+/// Timeout of an [`HttpConnection`]. It is longer than the proxy holds a request while a task
+/// starts.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns the body of `http://ADDRESS:PORT/`.
@@ -15,8 +16,8 @@ pub fn get(address: &str, port: u16) -> Result<String, String> {
     fetch(address, port, &format!("{address}/"))
 }
 
-/// Returns the response body for `url`, which has the form `HOST/PATH` (for example, `shop.test/cart`), from the server
-/// at `address` and `port`.
+/// Returns the response body for `url`, which has the form `HOST/PATH` (for example,
+/// `shop.test/cart`), from the server at `address` and `port`.
 pub fn fetch(address: &str, port: u16, url: &str) -> Result<String, String> {
     let (host, path) = url.split_once('/').ok_or("expected HOST/PATH")?;
     let target = SocketAddr::new(address.parse().map_err(|e| format!("{address}: {e}"))?, port);
@@ -65,7 +66,8 @@ impl HttpConnection {
         Ok(Self { stream: BufReader::new(stream) })
     }
 
-    /// Requests `HOST/PATH` with additional header lines. Fails with `ConnectionAborted` if the connection ends first.
+    /// Requests `HOST/PATH` with additional header lines. Fails with `ConnectionAborted` if the
+    /// connection ends first.
     pub fn get(&mut self, url: &str, headers: &[&str]) -> io::Result<HttpResponse> {
         self.send(url, headers)?;
         self.receive()

@@ -1,5 +1,5 @@
-//! Compares the managers' view of a network with each node's kernel state: DNS records, routes, VIPs and their backends.
-//! Kernel state is read with standard system tools.
+//! Compares the managers' view of a network with each node's kernel state: DNS records, routes,
+//! VIPs and their backends. Kernel state is read with standard system tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ struct ExpectedState {
     node_addresses: BTreeMap<String, String>,
 }
 
-/// Waits until every node's kernel state matches the managers' state. Panics with all differences on timeout. Requires
-/// `services` and a global service named `client` on the network `net`.
+/// Waits until every node's kernel state matches the managers' state. Panics with all differences
+/// on timeout. Requires `services` and a global service named `client` on the network `net`.
 pub fn check_kernel_state(cluster: &Cluster, services: &[String]) {
     eventually("kernel state matches the managers on every node", || {
         let expected = ExpectedState::read(cluster);
@@ -86,7 +86,8 @@ impl ExpectedState {
         mismatches
     }
 
-    /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for local ones.
+    /// Returns the expected routes: `ADDRESS via GATEWAY` for remote containers and `ADDRESS` for
+    /// local ones.
     fn expected_routes(&self, node: &str) -> Addresses {
         let mut routes = Addresses::new();
         for (address, host) in self.services.values().flat_map(|(_, tasks)| tasks) {

@@ -1,4 +1,5 @@
-//! A planted vulnerable package: an image that has it, and databases in which the real Grype finds it.
+//! A planted vulnerable package: an image that has it, and databases in which the real Grype finds
+//! it.
 
 use std::path::Path;
 use std::process::Command;
@@ -13,7 +14,8 @@ const RUN_SQL: &str =
 const CREATE_CONTEXT: &str = include_str!("planted.sh");
 
 impl Cluster {
-    /// Builds an image that has version 1.0-1 of the Debian package `planted`. The node must have the busybox image.
+    /// Builds an image that has version 1.0-1 of the Debian package `planted`. The node must have
+    /// the busybox image.
     pub fn build_planted_image(&self, node: &str, name: &str) {
         let dir = TempDir::new().expect("failed to create temp directory");
         Outcome::run(Command::new("sh").args(["-c", CREATE_CONTEXT]).current_dir(&dir)).ok();
@@ -26,7 +28,8 @@ impl Cluster {
         self.ctl(node, &["scan", "setup", "--offline", "--syft", &syft, "--grype", &grype]).ok();
     }
 
-    /// Imports a database with vulnerabilities of `planted`, given by ID and severity. Version 1.0-2 fixes them.
+    /// Imports a database with vulnerabilities of `planted`, given by ID and severity. Version
+    /// 1.0-2 fixes them.
     pub fn import_planted_database(&self, node: &str, vulnerabilities: &[(&str, &str)]) {
         let dir = TempDir::new().expect("failed to create temp directory");
         let file = dir.path().join("vulnerability.db");

@@ -1,5 +1,5 @@
-//! Test registry: runs Debian's docker-registry on a lab host and pushes images to it. A second port serves the same
-//! images with TLS and basic authentication.
+//! Test registry: runs Debian's docker-registry on a lab host and pushes images to it. A second
+//! port serves the same images with TLS and basic authentication.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -120,7 +120,8 @@ impl<'a> Registry<'a> {
         format!("{REGISTRY_ADDR}/{name}:{tag}")
     }
 
-    /// Pushes a plugin directory, which contains `config.json` and `rootfs`, as `name:latest` and returns its reference.
+    /// Pushes a plugin directory, which contains `config.json` and `rootfs`, as `name:latest` and
+    /// returns its reference.
     pub fn push_plugin(&self, dir: &Path, name: &str) -> String {
         let layer = tempfile::NamedTempFile::new().expect("failed to create temp file");
         let mut tar = Command::new("tar");
@@ -168,7 +169,8 @@ impl<'a> Registry<'a> {
             .expect("failed to upload blob");
     }
 
-    /// Sends an HTTP request and returns the raw response. Fails on I/O errors and non-2xx statuses.
+    /// Sends an HTTP request and returns the raw response. Fails on I/O errors and non-2xx
+    /// statuses.
     pub(crate) fn request(
         &self,
         method: &str,
@@ -201,7 +203,8 @@ impl<'a> Registry<'a> {
     }
 }
 
-/// Starts docker-registry on `node`. `http_config` and `extra_config` are YAML fragments for its configuration file.
+/// Starts docker-registry on `node`. `http_config` and `extra_config` are YAML fragments for its
+/// configuration file.
 fn serve(
     cluster: &Cluster,
     node: &str,

@@ -1,5 +1,5 @@
-//! UDP relay that drops and reorders some of the packets sent to a node's encrypted networks. Used instead of netem,
-//! which test kernels often do not include.
+//! UDP relay that drops and reorders some of the packets sent to a node's encrypted networks. Used
+//! instead of netem, which test kernels often do not include.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};

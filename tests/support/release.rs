@@ -3,19 +3,21 @@
 use crate::cluster::Cluster;
 use crate::command::Outcome;
 
-/// Responds with the version. Connections are persistent, so a request starts no process. `$$` is Compose's escape for `$`.
+/// Responds with the version. Connections are persistent, so a request starts no process. `$$` is
+/// Compose's escape for `$`.
 const HANDLER: &str = concat!(
     "while read -r line; do [ $${#line} -gt 1 ] && continue; n=$$((n + 1)); status=200; ",
     "[ $$((n * ERRORS % 100)) -lt $$ERRORS ] && status=500; ",
     r#"printf "HTTP/1.1 $$status X\r\nContent-Length: $${#VERSION}\r\n\r\n$$VERSION"; done"#,
 );
 
-/// BusyBox's `nc` uses the number of `-l` options as its backlog. A connection that exceeds it would count as an error.
+/// BusyBox's `nc` uses the number of `-l` options as its backlog. A connection that exceeds it
+/// would count as an error.
 const BACKLOG: usize = 64;
 
 impl Cluster {
-    /// Runs `stack deploy FLAGS` on m1 for a version of the service `shop_web`, which has two replicas and the route
-    /// `http://web.test`. `canary` is the value of `x-canary`.
+    /// Runs `stack deploy FLAGS` on m1 for a version of the service `shop_web`, which has two
+    /// replicas and the route `http://web.test`. `canary` is the value of `x-canary`.
     pub fn deploy_release(
         &self,
         flags: &str,

@@ -26,15 +26,16 @@ impl S3Server {
     pub const CREDENTIALS: [(&str, &str); 2] =
         [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test-secret-key")];
 
-    /// Moves the calling thread to a network namespace without internet access and starts the server in it. Call this
-    /// before creating a cluster.
+    /// Moves the calling thread to a network namespace without internet access and starts the
+    /// server in it. Call this before creating a cluster.
     pub fn start() -> Self {
         isolate_network();
         Outcome::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"])).ok();
         let data = TempDir::new_in("/var/tmp").expect("failed to create data directory");
 
         let mut weed = Command::new("unshare");
-        // The server creates sockets with fixed names in /tmp. Open the program first, in case it is in /tmp too.
+        // The server creates sockets with fixed names in /tmp. Open the program first, in case it
+        // is in /tmp too.
         let script = r#"exec 3<"$0" && mount -t tmpfs tmpfs /tmp && exec /dev/fd/3 "$@""#;
         weed.args(["--mount", "sh", "-c", script]).arg(find_tool("weed"));
         weed.args(["server", "-s3", "-master.volumeSizeLimitMB=512", "-volume.max=100"]);

@@ -107,7 +107,8 @@ impl<'a> SignedImages<'a> {
         image
     }
 
-    /// Pushes images that have no valid signature by [`TRUSTED_KEY`]. Each has a repository `PREFIX/KIND`.
+    /// Pushes images that have no valid signature by [`TRUSTED_KEY`]. Each has a repository
+    /// `PREFIX/KIND`.
     pub fn forgeries(&self, prefix: &str) -> Vec<TestImage> {
         let name = |kind: &str| format!("{prefix}/{kind}");
         let source = self.signed(&name("source"));
@@ -123,8 +124,8 @@ impl<'a> SignedImages<'a> {
         ]
     }
 
-    /// Pushes a signed image and then modifies a layer in the registry's storage. The signature is valid, so the image is
-    /// rejected when it is pulled.
+    /// Pushes a signed image and then modifies a layer in the registry's storage. The signature is
+    /// valid, so the image is rejected when it is pulled.
     pub fn with_modified_layer(&self, repository: &str) -> TestImage {
         let image = self.signed(repository);
         let hex = image.marker_layer.trim_start_matches("sha256:");

@@ -1,6 +1,7 @@
 //! Lab hosts that run sshd and have no swarmd. Each has private copies of the system directories.
 //!
-//! The users are `root`, `trusted` (sudo without a password), `secured` (sudo with a password) and `unprivileged`.
+//! The users are `root`, `trusted` (sudo without a password), `secured` (sudo with a password) and
+//! `unprivileged`.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

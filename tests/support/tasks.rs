@@ -21,7 +21,8 @@ pub struct TaskRow {
 }
 
 impl Cluster {
-    /// Creates a service in detached mode and returns its ID. The tasks exit immediately when stopped.
+    /// Creates a service in detached mode and returns its ID. The tasks exit immediately when
+    /// stopped.
     pub fn create_service(&self, node: &str, args: &[&str]) -> String {
         let flags = ["service", "create", "-d", "-q", "--stop-signal", "KILL"];
         self.ctl(node, &[&flags, args].concat()).ok()

@@ -31,7 +31,8 @@ impl Terminal {
         let slave_path = ttyname(&pty.slave).expect("failed to get pty name");
         let slave = || Stdio::from(pty.slave.try_clone().expect("failed to duplicate pty slave"));
 
-        // Make the pty the controlling terminal of a new session, so that keys such as Ctrl-C generate signals.
+        // Make the pty the controlling terminal of a new session, so that keys such as Ctrl-C
+        // generate signals.
         let mut setsid = Command::new("setsid");
         setsid.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
@@ -68,7 +69,8 @@ impl Terminal {
         self.pty_master.write_all(keys.as_bytes()).expect("failed to write to terminal");
     }
 
-    /// Waits for `text` to appear after the previous match. Returns the new output up to and including `text`.
+    /// Waits for `text` to appear after the previous match. Returns the new output up to and
+    /// including `text`.
     pub fn wait_for(&mut self, text: &str) -> String {
         let end = eventually(&format!("the terminal shows {text:?}"), || {
             let screen = self.output_text.lock();

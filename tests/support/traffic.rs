@@ -62,7 +62,8 @@ impl fmt::Display for LoadReport {
     }
 }
 
-/// Runs `work` while sending `per_second` requests per second, spread across `targets`, each on a new connection.
+/// Runs `work` while sending `per_second` requests per second, spread across `targets`, each on a
+/// new connection.
 pub fn under_load<T>(
     targets: &[Target<'_>],
     per_second: u32,
@@ -71,7 +72,8 @@ pub fn under_load<T>(
     run_load(targets, None, per_second, work)
 }
 
-/// Like [`under_load`], for the route `http://HOST/` on port 80 of each address. Half of the clients use keep-alive.
+/// Like [`under_load`], for the route `http://HOST/` on port 80 of each address. Half of the
+/// clients use keep-alive.
 pub fn under_route_load<T>(
     addresses: &[String],
     host: &str,
@@ -190,7 +192,8 @@ fn send_request(to: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Like a browser, repeats the request only if the server has closed the idle connection without a response.
+/// Like a browser, repeats the request only if the server has closed the idle connection without a
+/// response.
 fn send_routed(
     to: SocketAddr,
     host: &str,

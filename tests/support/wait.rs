@@ -4,13 +4,15 @@ use std::fmt::Debug;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
-/// Bounds of the interval between checks of a condition. Most checks start a process, so the interval grows with the time
-/// waited, which keeps a waiting test from taking CPU time from the others.
+/// Bounds of the interval between checks of a condition. Most checks start a process, so the
+/// interval grows with the time waited, which keeps a waiting test from taking CPU time from the
+/// others.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// Divisor of the time waited that gives the interval.
 const POLL_DIVISOR: u32 = 4;
-/// Timeout for anything that is expected to happen. It only detects hangs, so it is long enough for a busy machine.
+/// Timeout for anything that is expected to happen. It only detects hangs, so it is long enough for
+/// a busy machine.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `condition` until it returns `Ok`. Panics with the last error on timeout.

@@ -10,7 +10,8 @@
 //! - [`images`]: `bench images`: image builds, pushes and pulls.
 //! - [`memory`]: proportional memory usage of processes.
 //! - [`overlay`]: throughput between tasks.
-//! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]: `docs/benchmarks.md`.
+//! - [`metric`], [`report`]: results. [`baseline`]: regressions. [`page`], [`chart`]:
+//!   `docs/benchmarks.md`.
 //! - [`store`]: `bench store`: the manager store.
 //! - [`net`]: `bench net`: the data plane and the DNS server.
 //! - [`node_add`]: `bench node-add`: installation of five hosts over SSH.
@@ -21,8 +22,8 @@
 //! - [`scale`]: `bench scale`: one network with hundreds of services.
 //! - [`transfer`]: `bench transfer`: a 1 GiB transfer over an unreliable link.
 //! - [`trust`]: `bench trust`: the cost of signature verification.
-//! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`, `bench volumes` and
-//!   `bench web-ui`.
+//! - [`example`]: runner for benchmarks that are Cargo examples, such as `bench dns`,
+//!   `bench volumes` and `bench web-ui`.
 
 mod baseline;
 mod chart;

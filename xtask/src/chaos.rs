@@ -1,5 +1,5 @@
-//! `cargo xtask chaos`: runs the `chaos` end-to-end test at full size, with updates under load while nodes are
-//! partitioned and daemons are killed.
+//! `cargo xtask chaos`: runs the `chaos` end-to-end test at full size, with updates under load
+//! while nodes are partitioned and daemons are killed.
 
 use std::path::Path;
 

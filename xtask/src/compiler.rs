@@ -12,8 +12,9 @@ use crate::workspace;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compiler {
     Rustc,
-    /// Clippy, with warnings denied. It is a complete compiler, so one build both lints and produces the binaries. A separate
-    /// `cargo clippy` would analyze all dependencies and all workspace crates a second time.
+    /// Clippy, with warnings denied. It is a complete compiler, so one build both lints and
+    /// produces the binaries. A separate `cargo clippy` would analyze all dependencies and all
+    /// workspace crates a second time.
     Clippy,
 }
 
@@ -28,8 +29,9 @@ impl Compiler {
         command
     }
 
-    /// Builds the given targets, such as `--bins`, and returns the directory of the binaries. The whole workspace is
-    /// selected, because a smaller selection enables different features and would rebuild the libraries.
+    /// Builds the given targets, such as `--bins`, and returns the directory of the binaries. The
+    /// whole workspace is selected, because a smaller selection enables different features and
+    /// would rebuild the libraries.
     pub fn build(self, targets: &str) -> Result<PathBuf> {
         let mut cargo = self.configure(workspace::cargo_for_first_build());
         process::run(cargo.args(["build", "--locked", "--workspace", targets]))?;

@@ -1,5 +1,5 @@
-//! `cargo xtask conformance FILE…`: builds and runs the conformance runner in `tests/conformance`. Each argument is a
-//! file of test cases, a stack file, or a directory of stack files.
+//! `cargo xtask conformance FILE…`: builds and runs the conformance runner in `tests/conformance`.
+//! Each argument is a file of test cases, a stack file, or a directory of stack files.
 
 use std::path::{Path, absolute};
 

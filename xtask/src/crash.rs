@@ -1,5 +1,5 @@
-//! `cargo xtask crash`: runs the kill and power failure tests of `crates/raft-store` with many more cycles than a normal
-//! test run.
+//! `cargo xtask crash`: runs the kill and power failure tests of `crates/raft-store` with many more
+//! cycles than a normal test run.
 
 use anyhow::{Context, Result, bail};
 
@@ -16,7 +16,8 @@ const SLED_TESTS: [&str; 2] = [
     "replica::tests::crash::acknowledged_writes_over_sled_survive_sigkill",
 ];
 
-/// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and snapshot.
+/// Runs `--cycles` kills and half as many power failures, and corrupts each byte of a small log and
+/// snapshot.
 pub fn run(args: &[String]) -> Result<()> {
     let mut cycles = 2000_u64;
     let mut seed = 1_u64;

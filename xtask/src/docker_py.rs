@@ -1,5 +1,5 @@
-//! `cargo xtask docker-py [AREA…]`: runs the integration tests of the Docker SDK for Python against a temporary daemon.
-//! Only the tests listed in `tests/docker-py/must-pass.txt` are run.
+//! `cargo xtask docker-py [AREA…]`: runs the integration tests of the Docker SDK for Python against
+//! a temporary daemon. Only the tests listed in `tests/docker-py/must-pass.txt` are run.
 //!
 //! - [`list`]: the required tests, grouped by area.
 //! - [`suite`]: the tests and their dependencies, downloaded from PyPI.

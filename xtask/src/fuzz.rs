@@ -1,5 +1,6 @@
-//! `cargo xtask fuzz [TARGET|all] [SECONDS]`: coverage-guided fuzzing of the parsers with libFuzzer. The targets and
-//! their corpora are in `tests/fuzz`. With 0 seconds, only the corpus is replayed, as a regression test.
+//! `cargo xtask fuzz [TARGET|all] [SECONDS]`: coverage-guided fuzzing of the parsers with
+//! libFuzzer. The targets and their corpora are in `tests/fuzz`. With 0 seconds, only the corpus is
+//! replayed, as a regression test.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,8 +44,8 @@ const MAX_INPUT_LEN: u32 = 16 << 10;
 const INPUT_TIMEOUT_SECS: u32 = 10;
 /// Memory limit per target in MB. Exceeding it is a failure.
 const RSS_LIMIT_MB: u32 = 1024;
-/// Script that runs a target with an isolated network and a small tmpfs. This is needed because fuzzed registry
-/// responses can redirect to any host, and a tiny archive can expand to gigabytes.
+/// Script that runs a target with an isolated network and a small tmpfs. This is needed because
+/// fuzzed registry responses can redirect to any host, and a tiny archive can expand to gigabytes.
 const SANDBOX_SCRIPT: &str =
     r#"ip link set lo up && mount -t tmpfs -o size=8m none . && cd "$PWD" && exec "$0" "$@""#;
 

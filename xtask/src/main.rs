@@ -1,5 +1,5 @@
-//! `cargo xtask COMMAND`: development tasks for this repository, also used by `.ci/run`. The tasks interact with
-//! the product only through its binaries.
+//! `cargo xtask COMMAND`: development tasks for this repository, also used by `.ci/run`. The tasks
+//! interact with the product only through its binaries.
 #![forbid(unsafe_code)]
 
 mod architecture;

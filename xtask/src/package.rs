@@ -1,5 +1,5 @@
-//! `cargo xtask package`: builds the packages for this machine's architecture in `target/package`. `cargo xtask release`
-//! uses the same code for each architecture.
+//! `cargo xtask package`: builds the packages for this machine's architecture in `target/package`.
+//! `cargo xtask release` uses the same code for each architecture.
 //!
 //! - [`options`]: the flags of both commands.
 //! - [`tree`]: the installation tree shared by all formats.

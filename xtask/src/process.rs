@@ -26,7 +26,8 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs the command without printing it and returns its stdout. On failure, the error includes its stderr.
+/// Runs the command without printing it and returns its stdout. On failure, the error includes its
+/// stderr.
 pub fn capture(command: &mut Command) -> Result<String> {
     let output = command
         .stdin(Stdio::null())

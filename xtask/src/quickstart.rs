@@ -1,5 +1,5 @@
-//! `cargo xtask quickstart`: deploys an example stack to a local three-node cluster, starting from a clean clone.
-//! Idempotent: existing resources are reused.
+//! `cargo xtask quickstart`: deploys an example stack to a local three-node cluster, starting from
+//! a clean clone. Idempotent: existing resources are reused.
 
 mod http;
 mod machine;

@@ -1,5 +1,5 @@
-//! `cargo xtask release`: builds the packages and a static `swarmctl` for every architecture in `target/dist/VERSION`.
-//! See `docs/adr/0066-release-artifacts.md`.
+//! `cargo xtask release`: builds the packages and a static `swarmctl` for every architecture in
+//! `target/dist/VERSION`. See `docs/adr/0066-release-artifacts.md`.
 //!
 //! - [`toolchain`]: installs the cross-compilers and runs the builds.
 

@@ -31,8 +31,8 @@ use self::Probe::{Binary, File, Library};
 use self::Purpose::{Bench, Build, Lab, Test};
 use crate::process;
 
-/// A way to check whether a requirement is present. The package database is not used, because software may have been
-/// installed without apt.
+/// A way to check whether a requirement is present. The package database is not used, because
+/// software may have been installed without apt.
 #[derive(Debug, Clone, Copy)]
 enum Probe {
     Binary(&'static str),

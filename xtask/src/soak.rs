@@ -1,4 +1,5 @@
-//! `cargo xtask soak`: runs the soak test in `tests/soak` against the release binaries, or those in `$SWARM_BIN_DIR`.
+//! `cargo xtask soak`: runs the soak test in `tests/soak` against the release binaries, or those in
+//! `$SWARM_BIN_DIR`.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! `cargo xtask tidy`: checks repository rules that rustc and Clippy cannot enforce. Does not modify files.
+//! `cargo xtask tidy`: checks repository rules that rustc and Clippy cannot enforce. Does not
+//! modify files.
 //!
 //! - [`tree`]: the repository's files. This is the only module that performs I/O.
 //! - [`source`]: a parsed Rust file.

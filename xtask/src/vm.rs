@@ -31,8 +31,8 @@ const ARCHITECTURE: &str = "x86_64";
 const SMOKE_SUITE: &str = "smoke";
 const FULL_SUITES: [&str; 5] = ["limits", "delegation", "security", "lan", "engine"];
 
-/// Runs the named suites, or [`FULL_SUITES`] if `names` is empty. Fails if a suite is unknown, the VM cannot
-/// be built or times out, or a check fails.
+/// Runs the named suites, or [`FULL_SUITES`] if `names` is empty. Fails if a suite is unknown, the
+/// VM cannot be built or times out, or a check fails.
 pub fn run(names: &[String]) -> Result<()> {
     if names.iter().any(|name| name == arm64::SUITE) {
         if names.len() > 1 {

@@ -10,7 +10,8 @@ use crate::process;
 
 /// Returns the directory that contains the workspace's `Cargo.toml`.
 pub fn root() -> PathBuf {
-    // Cargo sets this variable for `cargo run`. If the binary is run directly, assume that the current directory is the root.
+    // Cargo sets this variable for `cargo run`. If the binary is run directly, assume that the
+    // current directory is the root.
     let manifest_dir = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
     manifest_dir.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned()
 }
@@ -21,9 +22,9 @@ const DEMO: &str = "demo-web";
 /// Prefixes of the environment variables that `cargo run` sets for this package.
 const PACKAGE_ENV_PREFIXES: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
-/// Returns a `cargo` command that runs in the repository root. The environment variables that Cargo set for xtask are
-/// removed, because ring's build script tracks them and would rerun on every switch between `cargo xtask` and `cargo
-/// build`.
+/// Returns a `cargo` command that runs in the repository root. The environment variables that Cargo
+/// set for xtask are removed, because ring's build script tracks them and would rerun on every
+/// switch between `cargo xtask` and `cargo build`.
 pub fn cargo() -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);

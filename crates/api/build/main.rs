@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-/// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a service.
+/// Protobuf type name substituted for `Task.spec`: a `TaskSpec` shared in memory by all tasks of a
+/// service.
 const SHARED_TASK_SPEC: &str = ".swarm.v1.SharedTaskSpec";
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -56,7 +57,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a message is shared in memory.
+/// Changes `Task.spec` to a separate, wire-compatible type, because protobuf cannot express that a
+/// message is shared in memory.
 fn use_shared_task_spec(descriptors: &mut FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     for file in &mut descriptors.file {
         if let Some(task_spec) = file.message_type.iter().find(|m| m.name() == "TaskSpec") {

@@ -1,7 +1,8 @@
-//! Automatic image updates: validation of the policy, and the relation between a service's declared and running images.
+//! Automatic image updates: validation of the policy, and the relation between a service's declared
+//! and running images.
 //!
-//! An automatically selected image is runtime state, like an autoscaled replica count: it is not drift, and deploying the
-//! same declaration again keeps it. See `docs/design/stacks.md`.
+//! An automatically selected image is runtime state, like an autoscaled replica count: it is not
+//! drift, and deploying the same declaration again keeps it. See `docs/design/stacks.md`.
 
 mod version;
 
@@ -71,7 +72,8 @@ impl AutoUpdate {
     }
 }
 
-/// Validates the policy of a spec, if it has one. Syntax errors in the image reference are left to the caller.
+/// Validates the policy of a spec, if it has one. Syntax errors in the image reference are left to
+/// the caller.
 pub fn validate(spec: &ServiceSpec) -> Result<(), AutoUpdateError> {
     let Some(policy) = &spec.auto_update else { return Ok(()) };
     if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&policy.period()) {
@@ -128,14 +130,16 @@ impl Service {
         Some(status.error.as_str()).filter(|error| !error.is_empty())
     }
 
-    /// Returns the record of the last automatic update if the current image results from it or from its rollback.
+    /// Returns the record of the last automatic update if the current image results from it or from
+    /// its rollback.
     pub fn last_auto_update(&self) -> Option<&AutoUpdateStatus> {
         let status = self.auto_update().and(self.auto_update_status.as_ref())?;
         let current = image(self.spec.as_ref()?);
         (current == status.image || current == status.previous_image).then_some(status)
     }
 
-    /// Returns the image that the service was last rolled back from. It is not deployed automatically.
+    /// Returns the image that the service was last rolled back from. It is not deployed
+    /// automatically.
     pub fn rolled_back_image(&self) -> Option<&str> {
         use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
         let current = image(self.spec.as_ref()?);
@@ -153,7 +157,8 @@ impl Service {
         (automatic != current).then_some(automatic)
     }
 
-    /// Replaces the image of `desired` with the automatically selected one, unless it declares a new image or range.
+    /// Replaces the image of `desired` with the automatically selected one, unless it declares a
+    /// new image or range.
     pub fn keep_auto_updated_image(&self, desired: &mut ServiceSpec) {
         let (Some(status), Some(current)) = (self.last_auto_update(), &self.spec) else { return };
         let Ok(requested) = ImageRef::parse(image(desired)) else { return };

@@ -88,7 +88,8 @@ impl fmt::Display for Autoscale {
 }
 
 impl ServiceSpec {
-    /// If the spec is autoscaled, copies the replica count of `stored`, clamped to the range of the rule.
+    /// If the spec is autoscaled, copies the replica count of `stored`, clamped to the range of the
+    /// rule.
     pub fn keep_autoscaled_replicas(&mut self, stored: &Service) {
         if let (Some(rule), Some(Mode::Replicated(mode)), Some(replicas)) =
             (&self.autoscale, &mut self.mode, stored.replicas())
@@ -116,7 +117,8 @@ impl Service {
         self.spec.as_ref()?.autoscale.as_ref()
     }
 
-    /// Returns whether a request scales the service up from zero. See `HttpServiceAssignment.wakeable`.
+    /// Returns whether a request scales the service up from zero. See
+    /// `HttpServiceAssignment.wakeable`.
     pub fn is_wakeable(&self) -> bool {
         self.autoscale().is_some_and(|rule| rule.min == 0)
     }
@@ -131,7 +133,8 @@ impl Service {
         !self.is_wakeable() && self.replicas() == Some(0)
     }
 
-    /// Returns the node that ran `slot` before the service was last scaled to zero by the autoscaler.
+    /// Returns the node that ran `slot` before the service was last scaled to zero by the
+    /// autoscaler.
     pub fn node_before_sleep(&self, slot: u64) -> Option<&str> {
         // The event that put the service to sleep precedes the last one that started from zero.
         let woken = self.scale_events.iter().rposition(|event| event.from == 0)?;

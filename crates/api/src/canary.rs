@@ -1,4 +1,5 @@
-//! Canary releases: defaults and validation of the configuration, the traffic split, and descriptions. See `docs/design/http-ingress.md`.
+//! Canary releases: defaults and validation of the configuration, the traffic split, and
+//! descriptions. See `docs/design/http-ingress.md`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -19,7 +20,8 @@ const DEFAULT_LATENCY_FLOOR: Duration = Duration::from_millis(20);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 const MAX_STEPS: usize = 20;
-/// Allowed share of a step. The stable version must receive requests too, or there is nothing to compare.
+/// Allowed share of a step. The stable version must receive requests too, or there is nothing to
+/// compare.
 const STEP_RANGE: RangeInclusive<u32> = 1..=99;
 const WAIT_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
@@ -69,8 +71,8 @@ impl CanaryConfig {
         self.steps.get(step as usize).or(self.steps.last()).copied().unwrap_or(DEFAULT_STEPS[0])
     }
 
-    /// Returns the number of canary tasks at which each has no more load than a stable task, up to the replica count. A task
-    /// with more load would be slower even if its version is as good.
+    /// Returns the number of canary tasks at which each has no more load than a stable task, up to
+    /// the replica count. A task with more load would be slower even if its version is as good.
     pub fn step_tasks(&self, step: u32, replicas: u64) -> u64 {
         let percent = u64::from(self.step_percent(step).min(*STEP_RANGE.end()));
         replicas.saturating_mul(percent).div_ceil(100 - percent).min(replicas)
@@ -166,7 +168,8 @@ impl CanaryTimeoutAction {
     }
 }
 
-/// Parses a percentage such as `0.5%`. The sign is required, because a bare `0.05` could also be meant as a ratio.
+/// Parses a percentage such as `0.5%`. The sign is required, because a bare `0.05` could also be
+/// meant as a ratio.
 pub fn parse_percent(text: &str) -> Result<f32, CanaryError> {
     match text.strip_suffix('%').map(str::parse::<f32>) {
         Some(Ok(number)) if number.is_finite() => Ok(number),
@@ -187,8 +190,9 @@ impl Service {
     }
 }
 
-/// Returns the share of the version under test, or `None` if the service has no canary release in progress. A version that
-/// was superseded or rolled back receives no requests, even before its tasks are shut down.
+/// Returns the share of the version under test, or `None` if the service has no canary release in
+/// progress. A version that was superseded or rolled back receives no requests, even before its
+/// tasks are shut down.
 pub fn traffic_split(service: &Service) -> Option<TrafficSplit> {
     let state = service.canary.as_ref()?;
     let percent = if state.spec_version == service.spec_version { state.percent } else { 0 };

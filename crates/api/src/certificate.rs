@@ -13,7 +13,8 @@ use crate::time::{nanos, to_nanos, to_std_or};
 
 /// Directory of the default ACME server.
 pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
-/// Directory of the test environment of Let's Encrypt, which has higher rate limits and an untrusted CA.
+/// Directory of the test environment of Let's Encrypt, which has higher rate limits and an
+/// untrusted CA.
 pub const LETS_ENCRYPT_STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 /// Name of the certificate for the routes without a host.
 pub const DEFAULT_NAME: &str = "*";
@@ -48,8 +49,8 @@ impl Certificate {
         self.source.as_ref().map_or(CertificateIssuer::Cluster, |source| source.issuer())
     }
 
-    /// Returns the failure of the selected issuer. The backoff of a failed order remains stored while the routes select
-    /// another issuer, but has no effect until they select ACME again.
+    /// Returns the failure of the selected issuer. The backoff of a failed order remains stored
+    /// while the routes select another issuer, but has no effect until they select ACME again.
     pub fn active_failure(&self) -> Option<&CertificateFailure> {
         let is_acme = self.issuer() == CertificateIssuer::Acme;
         self.failure.as_ref().filter(|failure| is_acme || failure.retry_at.is_none())
@@ -96,7 +97,8 @@ impl IssuedCertificate {
         self.expires_at().saturating_sub(self.not_before.as_ref().map_or(0, to_nanos))
     }
 
-    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is due earlier.
+    /// Returns the time from which the certificate is reported as expiring. An automatic renewal is
+    /// due earlier.
     pub fn expiring_at(&self) -> i64 {
         self.expires_at().saturating_sub((self.lifetime() / 6).min(nanos(MAX_EXPIRY_WARNING)))
     }

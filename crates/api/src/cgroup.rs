@@ -1,4 +1,5 @@
-//! Validation of the cgroup settings of a task, and the conversion between CFS quotas and CPU limits.
+//! Validation of the cgroup settings of a task, and the conversion between CFS quotas and CPU
+//! limits.
 
 use std::ops::RangeInclusive;
 
@@ -17,7 +18,8 @@ pub const CPU_PERIODS: RangeInclusive<u64> = 1_000..=1_000_000;
 const CPU_SHARES: RangeInclusive<u64> = 2..=262_144;
 const BLKIO_WEIGHTS: RangeInclusive<u64> = 10..=1_000;
 const SWAPPINESS: RangeInclusive<u64> = 0..=100;
-/// Real-time periods and runtimes in microseconds. The kernel's system-wide settings have the same maximum.
+/// Real-time periods and runtimes in microseconds. The kernel's system-wide settings have the same
+/// maximum.
 const RT_MICROS: RangeInclusive<u64> = 1..=0x7fff_ffff;
 /// The kernel's default real-time period in microseconds.
 const DEFAULT_RT_PERIOD: u64 = 1_000_000;
@@ -127,7 +129,8 @@ impl CgroupOptions {
 }
 
 impl ContainerSpec {
-    /// Modifies the cgroup options, and removes the devices and options that are left without a setting.
+    /// Modifies the cgroup options, and removes the devices and options that are left without a
+    /// setting.
     pub fn edit_cgroup(&mut self, edit: impl FnOnce(&mut CgroupOptions)) {
         let mut options = self.cgroup.take().unwrap_or_default();
         edit(&mut options);

@@ -1,5 +1,5 @@
-//! Placement constraints of the form `key==value` or `key!=value`. As in SwarmKit, values are compared literally and
-//! case-insensitively, and a node must match all constraints.
+//! Placement constraints of the form `key==value` or `key!=value`. As in SwarmKit, values are
+//! compared literally and case-insensitively, and a node must match all constraints.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -72,10 +72,12 @@ pub enum ConstraintError {
     },
 }
 
-/// Node attributes available to constraints, excluding labels. Keep in sync with `Constraint::matches`.
+/// Node attributes available to constraints, excluding labels. Keep in sync with
+/// `Constraint::matches`.
 const NODE_ATTRIBUTE_KEYS: [&str; 6] =
     ["node.id", "node.hostname", "node.ip", "node.role", "node.platform.os", "node.platform.arch"];
-/// Key prefixes for node labels (from the node spec) and engine labels (from the daemon's configuration).
+/// Key prefixes for node labels (from the node spec) and engine labels (from the daemon's
+/// configuration).
 pub const LABEL_PREFIXES: [&str; 2] = ["node.labels.", "engine.labels."];
 
 fn regex(pattern: &str) -> Regex {
@@ -148,7 +150,8 @@ impl Constraint {
         Ok(constraint)
     }
 
-    /// Returns whether `values` satisfy the constraint: `==` requires at least one equal value, and `!=` requires none.
+    /// Returns whether `values` satisfy the constraint: `==` requires at least one equal value, and
+    /// `!=` requires none.
     pub fn matches_any(&self, values: &[&str]) -> bool {
         let has_match = values.iter().any(|v| v.eq_ignore_ascii_case(&self.value));
         has_match == (self.operator == Operator::Equal)
@@ -189,8 +192,9 @@ impl Constraint {
         self.label_value(node).is_some_and(|value| self.matches_any(&[value]))
     }
 
-    /// Returns the value of the label selected by the key, or an empty string if the node does not have that label.
-    /// Returns `None` if the key is not a label key. Label names are case-sensitive.
+    /// Returns the value of the label selected by the key, or an empty string if the node does not
+    /// have that label. Returns `None` if the key is not a label key. Label names are
+    /// case-sensitive.
     pub fn label_value<'n>(&self, node: &'n Node) -> Option<&'n str> {
         let value = if let Some(name) = strip_prefix_ignoring_case(&self.key, "node.labels.") {
             let annotations = node.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
@@ -204,7 +208,8 @@ impl Constraint {
         Some(value.map_or("", String::as_str))
     }
 
-    /// Matches `addr` against the value, which must be an IP address or a subnet. Any other value never matches.
+    /// Matches `addr` against the value, which must be an IP address or a subnet. Any other value
+    /// never matches.
     fn matches_ip(&self, addr: &str) -> bool {
         let ip = addr
             .parse::<IpAddr>()
@@ -236,7 +241,8 @@ fn strip_prefix_ignoring_case<'a>(text: &'a str, prefix: &str) -> Option<&'a str
     start.eq_ignore_ascii_case(prefix).then_some(rest)
 }
 
-/// Suggests a replacement for an unknown key: a node attribute with the same last component, or else a node label.
+/// Suggests a replacement for an unknown key: a node attribute with the same last component, or
+/// else a node label.
 fn suggest_key(key: &str) -> String {
     let lower = key.to_ascii_lowercase();
     let unprefixed =

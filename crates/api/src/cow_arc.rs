@@ -1,5 +1,6 @@
-//! Copy-on-write wrapper that shares one message between many objects. Cloning only increments a reference count. Tasks
-//! use it for their service's task spec (see `build.rs`). The wire and disk encoding is that of the wrapped message.
+//! Copy-on-write wrapper that shares one message between many objects. Cloning only increments a
+//! reference count. Tasks use it for their service's task spec (see `build.rs`). The wire and disk
+//! encoding is that of the wrapped message.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};

@@ -1,5 +1,5 @@
-//! Default values for unset spec fields. Managers write the defaults into every stored spec, so changing a default in a
-//! later release does not affect existing services.
+//! Default values for unset spec fields. Managers write the defaults into every stored spec, so
+//! changing a default in a later release does not affect existing services.
 
 use std::time::Duration;
 
@@ -73,8 +73,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec. The endpoint spec is
-    /// always kept, because Docker clients expect its mode to be present.
+    /// Clears fields that equal their defaults; [`Self::fill_defaults`] restores the original spec.
+    /// The endpoint spec is always kept, because Docker clients expect its mode to be present.
     pub fn omit_defaults(&mut self) {
         let mut defaults = ServiceSpec { mode: self.mode, ..ServiceSpec::default() };
         defaults.fill_defaults();

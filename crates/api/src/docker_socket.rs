@@ -6,8 +6,8 @@ use crate::{DockerSocket, Mount};
 /// Paths at which Docker clients expect the API socket.
 pub const PATHS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
-/// Label set on containers with restricted Docker API access. Its value is the access level, which applies regardless of
-/// how the container reaches a socket.
+/// Label set on containers with restricted Docker API access. Its value is the access level, which
+/// applies regardless of how the container reaches a socket.
 pub const LABEL: &str = "com.docker.swarm.docker-socket";
 
 /// User-facing names of the access levels.

@@ -39,7 +39,8 @@ impl Driver {
         Self::ALL.into_iter().find(|driver| driver.name() == name)
     }
 
-    /// Returns the driver configured in `spec`, defaulting to overlay. Managers reject specs with unknown drivers.
+    /// Returns the driver configured in `spec`, defaulting to overlay. Managers reject specs with
+    /// unknown drivers.
     pub fn from_spec(spec: Option<&NetworkSpec>) -> Self {
         spec.and_then(|spec| Self::parse(&spec.driver)).unwrap_or(Self::Overlay)
     }

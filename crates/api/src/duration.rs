@@ -1,4 +1,5 @@
-//! Parsing and formatting of durations in Go syntax (`1h0m0.5s`, `250ms`), as used by Docker flags and Compose files.
+//! Parsing and formatting of durations in Go syntax (`1h0m0.5s`, `250ms`), as used by Docker flags
+//! and Compose files.
 
 use std::time::Duration;
 

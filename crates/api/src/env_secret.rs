@@ -4,12 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::generated::{ContainerSpec, EnvTarget, FileTarget, SecretReference};
 
-/// Maximum size of `NAME=VALUE` in bytes. Linux limits one variable to 128 KiB, including the terminator.
+/// Maximum size of `NAME=VALUE` in bytes. Linux limits one variable to 128 KiB, including the
+/// terminator.
 pub const MAX_VARIABLE_BYTES: usize = 128 * 1024 - 1;
-/// Maximum size of all secret variables of a container. Linux limits the arguments and the environment to 2 MiB by default.
+/// Maximum size of all secret variables of a container. Linux limits the arguments and the
+/// environment to 2 MiB by default.
 pub const MAX_TOTAL_BYTES: usize = 512 * 1024;
 
-/// Prefixes of the file names that stand for a variable. Docker's clients require a file target and drop unknown fields.
+/// Prefixes of the file names that stand for a variable. Docker's clients require a file target and
+/// drop unknown fields.
 const ENV_SCHEME: &str = "env://";
 const DOTENV_SCHEME: &str = "dotenv://";
 
@@ -51,7 +54,8 @@ pub enum EnvSecretError {
 }
 
 impl EnvTarget {
-    /// Returns the file name that stands for this target in the Docker API, such as `env://PASSWORD`.
+    /// Returns the file name that stands for this target in the Docker API, such as
+    /// `env://PASSWORD`.
     pub fn to_file_name(&self) -> String {
         let scheme = if self.from_dotenv { DOTENV_SCHEME } else { ENV_SCHEME };
         format!("{scheme}{}", self.name)
@@ -69,7 +73,8 @@ impl EnvTarget {
 }
 
 impl SecretReference {
-    /// Replaces a file target that stands for a variable with that variable. See [`EnvTarget::to_file_name`].
+    /// Replaces a file target that stands for a variable with that variable. See
+    /// [`EnvTarget::to_file_name`].
     pub fn decode_env_target(&mut self) {
         let (Some(file), None) = (&self.file, &self.env) else { return };
         let (name, from_dotenv) = if let Some(name) = file.name.strip_prefix(ENV_SCHEME) {
@@ -116,7 +121,8 @@ pub fn check_targets(container: &ContainerSpec) -> Result<(), EnvSecretError> {
     Ok(())
 }
 
-/// Returns the name and value of each variable that a secret sets. `data` returns the content of a secret.
+/// Returns the name and value of each variable that a secret sets. `data` returns the content of a
+/// secret.
 pub fn resolve<'a>(
     container: &'a ContainerSpec,
     data: impl Fn(&SecretReference) -> Option<&'a [u8]>,

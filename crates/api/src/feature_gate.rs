@@ -1,14 +1,16 @@
 //! Feature gates for fields added after the first release.
 //!
-//! An older swarmd silently drops unknown fields: a manager when it replicates the object, and a worker when it runs the
-//! task. Each node therefore reports its feature level, and a feature can be used only if all nodes involved support it.
+//! An older swarmd silently drops unknown fields: a manager when it replicates the object, and a
+//! worker when it runs the task. Each node therefore reports its feature level, and a feature can
+//! be used only if all nodes involved support it.
 //!
 //! To gate a field of a service or task, add it to [`GATES`]. For any other object, define a
 //! [`Feature`] and call the manager's `require_support` in the transaction that stores the field.
 
 use crate::generated::{Node, Service, TaskSpec};
 
-/// Feature level of this release. Increment it in each release that adds a field that is unsafe to drop.
+/// Feature level of this release. Increment it in each release that adds a field that is unsafe to
+/// drop.
 pub const CURRENT_LEVEL: u32 = 1;
 
 /// A feature that older nodes do not support.
@@ -58,8 +60,8 @@ fn used_features<'g, T>(gates: &'g [Gate<T>], object: &T) -> Vec<&'g Feature> {
 }
 
 impl Node {
-    /// Returns whether the node supports `feature`. A newly joined node that has not yet reported a description is
-    /// assumed to be up to date.
+    /// Returns whether the node supports `feature`. A newly joined node that has not yet reported a
+    /// description is assumed to be up to date.
     pub fn supports(&self, feature: &Feature) -> bool {
         self.has_level(feature.min_level)
     }

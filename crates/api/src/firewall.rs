@@ -1,5 +1,6 @@
-//! Describes traffic that a node's host firewall drops, and builds the command that allows it. The command uses the
-//! program that configures the chain, because rules from other programs do not override it.
+//! Describes traffic that a node's host firewall drops, and builds the command that allows it. The
+//! command uses the program that configures the chain, because rules from other programs do not
+//! override it.
 
 use crate::generated::{FirewallBlock, Node};
 
@@ -104,7 +105,8 @@ impl FirewallBlock {
 }
 
 impl Node {
-    /// Returns the traffic that the node's firewall drops. The last report of a node that is not ready is ignored.
+    /// Returns the traffic that the node's firewall drops. The last report of a node that is not
+    /// ready is ignored.
     pub fn firewall_blocks(&self) -> &[FirewallBlock] {
         match &self.description {
             Some(description) if self.is_ready() => &description.firewall_blocks,
@@ -113,7 +115,8 @@ impl Node {
     }
 }
 
-/// Returns the commands that open a TCP port with ufw and with firewalld, for a host whose firewall is unknown.
+/// Returns the commands that open a TCP port with ufw and with firewalld, for a host whose firewall
+/// is unknown.
 pub fn open_port_hint(port: u16) -> String {
     let [ufw, firewalld] = [UFW, FIREWALLD].map(|program| {
         FirewallBlock {
@@ -126,8 +129,8 @@ pub fn open_port_hint(port: u16) -> String {
     format!("'{ufw}' or '{firewalld}'")
 }
 
-/// Limits a node's report and removes anything that a shell would interpret, because administrators run the commands that
-/// are built from it.
+/// Limits a node's report and removes anything that a shell would interpret, because administrators
+/// run the commands that are built from it.
 pub fn sanitize(blocks: &mut Vec<FirewallBlock>) {
     blocks.retain(|block| PROGRAMS.contains(&block.program.as_str()));
     blocks.truncate(MAX_ENTRIES);

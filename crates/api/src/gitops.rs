@@ -35,8 +35,8 @@ pub fn short_commit(commit: &str) -> &str {
 }
 
 impl Stack {
-    /// Returns the client that syncs the stack, if it is followed: an operator of only this stack. It has no certificate, so
-    /// only code in a manager's process can act as this client.
+    /// Returns the client that syncs the stack, if it is followed: an operator of only this stack.
+    /// It has no certificate, so only code in a manager's process can act as this client.
     pub fn controller(&self) -> Option<ApiClient> {
         let spec = self.follow.as_ref()?.spec.as_ref()?;
         Some(ApiClient {

@@ -6,10 +6,12 @@ use crate::{GpuRequest, HostAccess, host_access};
 
 /// The supported drivers, each with the CDI kind of its devices.
 pub const DRIVERS: [(&str, &str); 2] = [("nvidia", "nvidia.com/gpu"), ("amd", "amd.com/gpu")];
-/// Accepted capabilities. They are not configured individually, because the vendor's CDI specification provides all of them.
+/// Accepted capabilities. They are not configured individually, because the vendor's CDI
+/// specification provides all of them.
 pub const CAPABILITIES: [&str; 9] =
     ["gpu", "nvidia", "amd", "compute", "compat32", "graphics", "utility", "video", "display"];
-/// Maximum number of GPUs in a request. Bounds the number of generated names and exceeds any real machine.
+/// Maximum number of GPUs in a request. Bounds the number of generated names and exceeds any real
+/// machine.
 pub const MAX_COUNT: u32 = 1024;
 /// Maximum number of CDI devices in a node description.
 pub const MAX_NODE_DEVICES: usize = 512;
@@ -68,7 +70,8 @@ impl GpuRequest {
         }
     }
 
-    /// Returns the unqualified CDI names of the requested GPUs. As in Docker, a count selects the first GPUs.
+    /// Returns the unqualified CDI names of the requested GPUs. As in Docker, a count selects the
+    /// first GPUs.
     pub fn device_names(&self) -> Vec<String> {
         match self.count.min(MAX_COUNT) {
             0 if self.device_ids.is_empty() => vec!["all".to_owned()],
@@ -85,7 +88,8 @@ impl GpuRequest {
             .map(|(_, kind)| kind)
     }
 
-    /// Returns the qualified names of the requested GPUs, or `None` if some are not among the `available` CDI devices.
+    /// Returns the qualified names of the requested GPUs, or `None` if some are not among the
+    /// `available` CDI devices.
     fn resolve(&self, available: &[String]) -> Option<Vec<String>> {
         let names = self.device_names();
         for kind in self.kinds() {
@@ -117,7 +121,8 @@ impl fmt::Display for GpuRequest {
 pub struct MissingDevice(String);
 
 impl HostAccess {
-    /// Returns the qualified names of the requested CDI devices and GPUs on a node with the `available` CDI devices.
+    /// Returns the qualified names of the requested CDI devices and GPUs on a node with the
+    /// `available` CDI devices.
     pub fn resolve_cdi_devices(&self, available: &[String]) -> Result<Vec<String>, MissingDevice> {
         let mut names = Vec::new();
         for device in self.devices.iter().filter(|device| host_access::is_cdi_device(device)) {

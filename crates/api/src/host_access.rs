@@ -1,4 +1,5 @@
-//! Host access for containers: privileged mode, devices, and the namespaces of the host and of other services.
+//! Host access for containers: privileged mode, devices, and the namespaces of the host and of
+//! other services.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +16,14 @@ const MAX_CDI_PART_LEN: usize = 128;
 #[error("invalid device \"{0}\": expected /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name")]
 pub struct InvalidDevice(String);
 
-/// Returns whether `device` is a Container Device Interface (CDI) device. Its source is then the CDI name and its other
-/// fields are empty.
+/// Returns whether `device` is a Container Device Interface (CDI) device. Its source is then the
+/// CDI name and its other fields are empty.
 pub fn is_cdi_device(device: &Device) -> bool {
     device.target.is_empty()
 }
 
-/// Returns whether both devices have the same target path or CDI name, so that one replaces the other.
+/// Returns whether both devices have the same target path or CDI name, so that one replaces the
+/// other.
 pub fn has_same_target(a: &Device, b: &Device) -> bool {
     target_or_cdi_name(a) == target_or_cdi_name(b)
 }

@@ -31,11 +31,13 @@ pub fn random_id() -> String {
     new_id(&mut rand::rng())
 }
 
-/// Length of the prefix shared by IDs from [`common_prefix_ids`]. Short enough that truncated IDs remain distinct.
+/// Length of the prefix shared by IDs from [`common_prefix_ids`]. Short enough that truncated IDs
+/// remain distinct.
 const COMMON_PREFIX_LEN: usize = 2;
 
-/// Returns a generator of random IDs with a common prefix. Objects created together are then adjacent in maps ordered by
-/// ID, so a batch modifies a few pages of a large tree instead of one page per object.
+/// Returns a generator of random IDs with a common prefix. Objects created together are then
+/// adjacent in maps ordered by ID, so a batch modifies a few pages of a large tree instead of one
+/// page per object.
 pub fn common_prefix_ids() -> impl FnMut() -> String {
     let first = random_id();
     move || {
@@ -56,7 +58,8 @@ pub fn base36(mut value: u128, width: usize) -> String {
     digits.iter().rev().map(|&b| char::from(b)).collect()
 }
 
-/// Hashes an ID. Unlike the standard library's hashers, the result is stable across processes and releases.
+/// Hashes an ID. Unlike the standard library's hashers, the result is stable across processes and
+/// releases.
 pub fn stable_hash(id: &str) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(id.as_bytes());
@@ -65,7 +68,8 @@ pub fn stable_hash(id: &str) -> u64 {
 
 /// Returns the 16 hexadecimal digits that the ID of a task's container starts with.
 ///
-/// Managers reject any other container ID for the task, so a node cannot claim the full or short ID of another task's container.
+/// Managers reject any other container ID for the task, so a node cannot claim the full or short ID
+/// of another task's container.
 pub fn container_prefix(task_id: &str) -> String {
     format!("{:016x}", stable_hash(task_id))
 }

@@ -1,13 +1,15 @@
 //! Policy for the image repositories that a client with the `operator` role may use.
 //!
-//! The policy classifies only repository names. The digest of any image can be appended to an allowed name, so the node
-//! that runs the task must also enforce the decision when it fetches the image.
+//! The policy classifies only repository names. The digest of any image can be appended to an
+//! allowed name, so the node that runs the task must also enforce the decision when it fetches the
+//! image.
 
 use swarm_reference::ImageRef;
 
 use crate::generated::{ApiClient, ClientRole, ImageAccess, Service, Task};
 
-/// Characters that end a stack's prefix in a repository name. Compose names built images `STACK-SERVICE`.
+/// Characters that end a stack's prefix in a repository name. Compose names built images
+/// `STACK-SERVICE`.
 const SEPARATORS: [char; 3] = ['/', '_', '-'];
 
 /// Image access policy, with the cluster state that it depends on.
@@ -37,7 +39,8 @@ impl ImagePolicy<'_> {
         self.registry_hosts.contains(&image.registry)
     }
 
-    /// Returns whether the repository matches one of the patterns that an admin allowed for the client.
+    /// Returns whether the repository matches one of the patterns that an admin allowed for the
+    /// client.
     fn is_explicitly_allowed(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let name = match self.registry_hosts.first() {
             Some(host) if self.is_in_cluster_registry(image) => {
@@ -52,7 +55,8 @@ impl ImagePolicy<'_> {
         })
     }
 
-    /// Returns whether the repository belongs to one of the client's stacks, or is shared by all stacks.
+    /// Returns whether the repository belongs to one of the client's stacks, or is shared by all
+    /// stacks.
     fn is_allowed_by_default(&self, client: &ApiClient, image: &ImageRef) -> bool {
         let is_hub = !image.has_registry_host();
         if !is_hub && !self.is_in_cluster_registry(image) {
@@ -65,8 +69,8 @@ impl ImagePolicy<'_> {
         let stacks = self.stacks.iter().copied().chain(client.stacks.iter().map(String::as_str));
         match stacks.filter(|stack| owns_repository(stack, &name)).max_by_key(|stack| stack.len()) {
             Some(owner) => client.may_change(owner),
-            // No known stack owns the name. Docker Hub names without a separator are shared, but a name with one may
-            // belong to a stack that is not currently deployed.
+            // No known stack owns the name. Docker Hub names without a separator are shared, but a
+            // name with one may belong to a stack that is not currently deployed.
             None => client.may_change("") || (is_hub && !name.contains(SEPARATORS)),
         }
     }
@@ -77,7 +81,8 @@ fn owns_repository(stack: &str, repository: &str) -> bool {
     !stack.is_empty() && (rest.is_empty() || rest.starts_with(SEPARATORS))
 }
 
-/// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by `*`.
+/// Returns whether `pattern` is a repository name in its short form, or a prefix of one followed by
+/// `*`.
 pub fn is_valid_pattern(pattern: &str) -> bool {
     let sample_name =
         pattern.strip_suffix('*').map_or(pattern.to_owned(), |start| format!("{start}x"));
@@ -93,7 +98,8 @@ impl Service {
 }
 
 impl Task {
-    /// Returns the sources from which the task may fetch `image`, or `None` if it does not use that image.
+    /// Returns the sources from which the task may fetch `image`, or `None` if it does not use that
+    /// image.
     pub fn image_access_for(&self, image: &str) -> Option<ImageAccess> {
         let container = self.container()?;
         let stored = if container.image == image {

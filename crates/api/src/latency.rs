@@ -1,7 +1,8 @@
-//! Latency histograms of the HTTP ingress (`HttpTraffic.latency_buckets`). The buckets are part of the protocol between nodes
-//! and managers, and must not change.
+//! Latency histograms of the HTTP ingress (`HttpTraffic.latency_buckets`). The buckets are part of
+//! the protocol between nodes and managers, and must not change.
 //!
-//! Bounds grow by a factor of about 1.41, from 250 µs to 65.5 s. The last bucket has no upper bound.
+//! Bounds grow by a factor of about 1.41, from 250 µs to 65.5 s. The last bucket has no upper
+//! bound.
 
 use std::time::Duration;
 
@@ -30,8 +31,8 @@ pub fn upper_bound(index: usize) -> Option<Duration> {
     BOUNDS.get(index).copied().map(Duration::from_micros)
 }
 
-/// Returns the upper bound of the bucket that contains the quantile `q` (0 to 1), or `None` if the histogram is empty. A
-/// quantile in the last bucket is reported as that bucket's lower bound.
+/// Returns the upper bound of the bucket that contains the quantile `q` (0 to 1), or `None` if the
+/// histogram is empty. A quantile in the last bucket is reported as that bucket's lower bound.
 pub fn quantile(counts: &[u64], q: f64) -> Option<Duration> {
     let total = counts.iter().fold(0, |sum: u64, count| sum.saturating_add(*count));
     let rank = ((total as f64 * q).ceil() as u64).min(total).max(1);

@@ -32,7 +32,8 @@ pub enum LogExportError {
 #[error("expected an http:// or https:// URL")]
 pub struct NotHttpUrl;
 
-/// Returns whether `pem` is empty or contains certificates and no private key, which clients would be able to read.
+/// Returns whether `pem` is empty or contains certificates and no private key, which clients would
+/// be able to read.
 pub fn is_optional_ca_bundle(pem: &str) -> bool {
     pem.is_empty() || (pem.contains("BEGIN CERTIFICATE") && !pem.contains("PRIVATE KEY"))
 }

@@ -55,8 +55,8 @@ static FILE_NAME_PATTERN: LazyLock<Regex> =
 static VOLUME_NAME_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| regex("^[a-zA-Z0-9][a-zA-Z0-9_.-]+$"));
 
-/// Predefined networks that exist on every node. Services can use them, but they cannot be created or removed and have
-/// no object in the store.
+/// Predefined networks that exist on every node. Services can use them, but they cannot be created
+/// or removed and have no object in the store.
 pub const PREDEFINED_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
 
 /// Returns whether `name` is a predefined network.

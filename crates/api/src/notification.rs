@@ -73,7 +73,8 @@ pub enum EndpointError {
 }
 
 impl WebhookEndpoint {
-    /// Validates the endpoint. Returns the scheme, host and port of its URL, which are safe to display.
+    /// Validates the endpoint. Returns the scheme, host and port of its URL, which are safe to
+    /// display.
     pub fn validate(&self) -> Result<String, EndpointError> {
         if prost::Message::encoded_len(self) > MAX_ENDPOINT_SIZE {
             return Err(EndpointError::TooLarge);

@@ -1,5 +1,5 @@
-//! Stored objects. The store and the control API use the [`Stored`] trait to access the ID, metadata and kind of any
-//! object. The submodules add accessors for each kind.
+//! Stored objects. The store and the control API use the [`Stored`] trait to access the ID,
+//! metadata and kind of any object. The submodules add accessors for each kind.
 
 mod client;
 mod grant_kind;
@@ -35,8 +35,8 @@ pub trait Stored: Clone + PartialEq + Send + Sync + 'static {
     fn name(&self) -> &str;
     /// Returns the labels from the spec.
     fn labels(&self) -> Option<&std::collections::BTreeMap<String, String>>;
-    /// Returns whether the object was removed but is retained for tasks that still use it. Such an object is hidden from
-    /// users and its name can be reused.
+    /// Returns whether the object was removed but is retained for tasks that still use it. Such an
+    /// object is hidden from users and its name can be reused.
     fn is_pending_delete(&self) -> bool;
     /// Wraps the value in an [`Object`].
     fn into_object(self) -> Object;
@@ -45,7 +45,8 @@ pub trait Stored: Clone + PartialEq + Send + Sync + 'static {
     /// Mutable variant of [`Self::from_object`].
     fn from_object_mut(object: &mut Object) -> Option<&mut Self>;
 
-    /// Returns the version index at creation, or 0 before the first write. Newer objects have higher indexes.
+    /// Returns the version index at creation, or 0 before the first write. Newer objects have
+    /// higher indexes.
     fn created_index(&self) -> u64 {
         self.meta().map_or(0, |meta| meta.created_index)
     }

@@ -1,12 +1,13 @@
-//! Parsing and conflict detection for published ports. Supports the short syntax (`127.0.0.1:8080-8081:80-81/udp`) and
-//! the long syntax (`published=8080,target=80,mode=host`).
+//! Parsing and conflict detection for published ports. Supports the short syntax
+//! (`127.0.0.1:8080-8081:80-81/udp`) and the long syntax (`published=8080,target=80,mode=host`).
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
 use crate::generated::{PortConfig, Protocol, PublishMode};
 
-/// Maximum number of published ports per service. Each port adds rules on every node and an entry in every task.
+/// Maximum number of published ports per service. Each port adds rules on every node and an entry
+/// in every task.
 pub const MAX_PORTS_PER_SERVICE: usize = 1000;
 
 /// Error returned for an invalid port specification.
@@ -61,8 +62,8 @@ pub fn parse(text: &str) -> Result<Vec<PortConfig>, PortError> {
     if text.contains('=') { parse_long(text).map(|port| vec![port]) } else { parse_short(text) }
 }
 
-/// Parses the short syntax, `[[address:]published[-published]:]target[-target][/protocol]`. IPv6 addresses must be
-/// enclosed in brackets.
+/// Parses the short syntax, `[[address:]published[-published]:]target[-target][/protocol]`. IPv6
+/// addresses must be enclosed in brackets.
 pub fn parse_short(text: &str) -> Result<Vec<PortConfig>, PortError> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let protocol = parse_protocol(protocol)?;
@@ -174,16 +175,16 @@ pub fn is_allocated_for(port: &PortConfig, requested: &PortConfig) -> bool {
         && port.host_ip == requested.host_ip
 }
 
-/// Returns whether two ports conflict on a single host: they have the same number and protocol and share an address. An
-/// ingress port and a host-mode port conflict regardless of their addresses.
+/// Returns whether two ports conflict on a single host: they have the same number and protocol and
+/// share an address. An ingress port and a host-mode port conflict regardless of their addresses.
 pub fn conflicts_on_host(a: &PortConfig, b: &PortConfig) -> bool {
     let addresses_always_overlap = a.host_ip.is_empty() || b.host_ip.is_empty() || a.mode != b.mode;
     (a.published, a.protocol) == (b.published, b.protocol)
         && (addresses_always_overlap || a.host_ip == b.host_ip)
 }
 
-/// Returns whether two services cannot both publish these ports. Two host-mode ports never conflict in the cluster,
-/// because the scheduler assigns their tasks to different nodes.
+/// Returns whether two services cannot both publish these ports. Two host-mode ports never conflict
+/// in the cluster, because the scheduler assigns their tasks to different nodes.
 pub fn conflicts_in_cluster(a: &PortConfig, b: &PortConfig) -> bool {
     conflicts_on_host(a, b) && (a.is_ingress() || b.is_ingress())
 }

@@ -1,5 +1,5 @@
-//! Container security options: `no-new-privileges`, `seccomp=…` and `apparmor=…`. The separator is a colon or an equals
-//! sign. The CLI and Compose files use the same syntax.
+//! Container security options: `no-new-privileges`, `seccomp=…` and `apparmor=…`. The separator is
+//! a colon or an equals sign. The CLI and Compose files use the same syntax.
 
 use std::io;
 
@@ -7,7 +7,8 @@ use crate::app_armor_options::Mode as AppArmorMode;
 use crate::seccomp_options::Mode as SeccompMode;
 use crate::{AppArmorOptions, Privileges, SeccompOptions};
 
-/// Maximum size of a seccomp profile, in bytes. Docker's default profile, including comments, is about a third of this size.
+/// Maximum size of a seccomp profile, in bytes. Docker's default profile, including comments, is
+/// about a third of this size.
 pub const MAX_SECCOMP_PROFILE_BYTES: u64 = 64 << 10;
 /// Maximum length of an AppArmor profile name, in bytes.
 const MAX_PROFILE_NAME_LEN: usize = 255;
@@ -41,8 +42,8 @@ pub enum PrivilegesError {
 }
 
 impl Privileges {
-    /// Applies a security option, overriding any earlier option of the same kind. `read_profile` loads a seccomp profile
-    /// from a path.
+    /// Applies a security option, overriding any earlier option of the same kind. `read_profile`
+    /// loads a seccomp profile from a path.
     pub fn apply_option(
         &mut self,
         option: &str,

@@ -4,7 +4,8 @@ use crate::constraint::Constraint;
 use crate::{HttpSettings, Node};
 
 impl HttpSettings {
-    /// Returns whether `node` runs the proxy while a route exists. An invalid constraint selects no node.
+    /// Returns whether `node` runs the proxy while a route exists. An invalid constraint selects no
+    /// node.
     pub fn selects(&self, node: &Node) -> bool {
         self.constraints
             .iter()

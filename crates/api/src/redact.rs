@@ -1,4 +1,5 @@
-//! Custom `Debug` implementations for messages that contain secrets. They print names and IDs and omit the secret values.
+//! Custom `Debug` implementations for messages that contain secrets. They print names and IDs and
+//! omit the secret values.
 
 use std::fmt::{Debug, Formatter, Result};
 

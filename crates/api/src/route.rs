@@ -50,7 +50,8 @@ pub fn name_of<T: PartialEq>(names: &[(&'static str, T)], value: &T) -> &'static
     names.iter().find(|(_, other)| other == value).map_or("unknown", |(name, _)| *name)
 }
 
-/// Returns the routes that the proxies serve for a service: those of its spec or, if it has none, those of its labels.
+/// Returns the routes that the proxies serve for a service: those of its spec or, if it has none,
+/// those of its labels.
 pub fn effective_routes(service: &Service) -> &[HttpRoute] {
     match service.spec.as_ref().filter(|spec| !spec.routes.is_empty()) {
         Some(spec) => &spec.routes,
@@ -76,7 +77,8 @@ impl Service {
 }
 
 impl ServiceSpec {
-    /// Returns the update order to use if none is specified. With start-first, a single replica loses no request.
+    /// Returns the update order to use if none is specified. With start-first, a single replica
+    /// loses no request.
     pub fn default_update_order(&self) -> UpdateOrder {
         let mut interfaces =
             self.networks().iter().filter_map(|network| network.interface.as_ref());

@@ -1,4 +1,5 @@
-//! Truncation and escaping of untrusted text from images, containers and registries, so that it is safe to store and print.
+//! Truncation and escaping of untrusted text from images, containers and registries, so that it is
+//! safe to store and print.
 
 use std::borrow::Cow;
 
@@ -7,8 +8,8 @@ pub const MAX_MESSAGE_LEN: usize = 1024;
 /// Marker for the omitted part of a truncated string.
 const ELLIPSIS: &str = " … ";
 
-/// Truncates `text` to at most `max` bytes by removing the middle. The tail is preserved because error messages put the
-/// root cause last.
+/// Truncates `text` to at most `max` bytes by removing the middle. The tail is preserved because
+/// error messages put the root cause last.
 pub fn truncate_middle(text: &mut String, max: usize) {
     if text.len() <= max {
         return;
@@ -51,8 +52,8 @@ pub fn escape_single_line(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns whether `ch` is a control character other than newline and tab, or a bidirectional formatting character,
-/// which could be used to spoof output.
+/// Returns whether `ch` is a control character other than newline and tab, or a bidirectional
+/// formatting character, which could be used to spoof output.
 fn needs_escape(ch: char) -> bool {
     let is_bidi_control = matches!(
         ch,

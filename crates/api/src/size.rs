@@ -1,5 +1,5 @@
-//! Parsing and formatting of byte sizes, following Docker: input units are binary (`64m` is 64 MiB), and output units
-//! are binary or decimal.
+//! Parsing and formatting of byte sizes, following Docker: input units are binary (`64m` is 64
+//! MiB), and output units are binary or decimal.
 
 /// Error returned for an invalid size.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use crate::object::Stored;
 use crate::{Task, TaskState};
 
-/// Tasks by slot number and node ID. The node ID is empty for replicated services, and the number is 0 for global services.
+/// Tasks by slot number and node ID. The node ID is empty for replicated services, and the number
+/// is 0 for global services.
 pub type Slots<'a> = BTreeMap<(u64, &'a str), Vec<&'a Task>>;
 
-/// Groups the tasks of a service by slot, excluding tasks that are pending removal. Within a slot, the tasks that should
-/// run come first, and newer tasks precede older ones.
+/// Groups the tasks of a service by slot, excluding tasks that are pending removal. Within a slot,
+/// the tasks that should run come first, and newer tasks precede older ones.
 pub fn group<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Slots<'a> {
     let mut slots = Slots::new();
     for task in tasks.into_iter().filter(|task| task.desired_state() < TaskState::Remove) {

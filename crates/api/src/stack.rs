@@ -35,8 +35,8 @@ pub fn is_system(labels: Option<&BTreeMap<String, String>>) -> bool {
     labels.is_some_and(|labels| labels.contains_key(REGISTRY_LABEL))
 }
 
-/// Returns the part of `name` after `STACK_`, ignoring ASCII case as DNS does. Returns `None` if the prefix is missing
-/// or `stack` is empty.
+/// Returns the part of `name` after `STACK_`, ignoring ASCII case as DNS does. Returns `None` if
+/// the prefix is missing or `stack` is empty.
 pub fn strip_prefix<'a>(name: &'a str, stack: &str) -> Option<&'a str> {
     let (head, tail) = name.split_at_checked(stack.len())?;
     if stack.is_empty() || !head.eq_ignore_ascii_case(stack) {
@@ -66,8 +66,8 @@ impl StackSpec {
         Ok(())
     }
 
-    /// If the spec is too large, replaces the data of its secrets and configs with `sha256(data)`, and returns the specs of
-    /// the `UploadStackFiles` requests that transfer the data.
+    /// If the spec is too large, replaces the data of its secrets and configs with `sha256(data)`,
+    /// and returns the specs of the `UploadStackFiles` requests that transfer the data.
     pub fn split_uploads(&mut self, sha256: impl Fn(&[u8]) -> Vec<u8>) -> Vec<Self> {
         if self.check_size().is_ok() {
             return Vec::new();

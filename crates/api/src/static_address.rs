@@ -73,7 +73,8 @@ impl TaskSpec {
     }
 }
 
-/// Checks the static addresses of a service, and that it never runs two tasks at once if it has any.
+/// Checks the static addresses of a service, and that it never runs two tasks at once if it has
+/// any.
 pub fn validate(spec: &ServiceSpec) -> Result<(), StaticAddressError> {
     let networks = spec.networks();
     networks.iter().try_for_each(NetworkAttachmentConfig::validate_static_addresses)?;

@@ -9,8 +9,8 @@ use crate::generated::Network;
 /// Maximum prefix length of an IPv6 subnet. The remaining 32 bits hold an IPv4 address.
 pub const MAX_IPV6_PREFIX_LEN: u8 = 96;
 
-/// Returns the IPv6 address in `subnet` that embeds the IPv4 `address`. Derived addresses need no allocation and are
-/// unique because the IPv4 addresses are.
+/// Returns the IPv6 address in `subnet` that embeds the IPv4 `address`. Derived addresses need no
+/// allocation and are unique because the IPv4 addresses are.
 pub fn derive_ipv6(subnet: Ipv6Net, address: Ipv4Addr) -> Ipv6Addr {
     Ipv6Addr::from_bits(subnet.network().to_bits() | u128::from(address.to_bits()))
 }
@@ -28,8 +28,8 @@ const PRIVATE_RANGES: [Ipv4Net; 3] = [
     Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 0, 0), 16),
 ];
 
-/// Returns whether a host route covers an entire private range, as VPN routes often do. Like a default route, such a
-/// route does not indicate that the addresses are in use.
+/// Returns whether a host route covers an entire private range, as VPN routes often do. Like a
+/// default route, such a route does not indicate that the addresses are in use.
 pub fn is_catch_all(route: &Ipv4Net) -> bool {
     PRIVATE_RANGES.iter().any(|range| route.contains(range))
 }
@@ -40,13 +40,15 @@ pub fn subnets_overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
 }
 
 impl Network {
-    /// Returns the allocated IPv4 subnets, starting with the gateway's subnet. Empty before allocation.
+    /// Returns the allocated IPv4 subnets, starting with the gateway's subnet. Empty before
+    /// allocation.
     pub fn subnets(&self) -> Vec<Ipv4Net> {
         let all = std::iter::once(&self.subnet).chain(&self.extra_subnets);
         all.filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// Returns the IPv4 subnets from the spec, starting with the gateway's subnet. Empty if subnets are allocated automatically.
+    /// Returns the IPv4 subnets from the spec, starting with the gateway's subnet. Empty if subnets
+    /// are allocated automatically.
     pub fn configured_subnets(&self) -> Vec<Ipv4Net> {
         let ipam = self.spec.as_ref().map_or(&[][..], |s| &s.ipam);
         ipam.iter().filter_map(|config| config.subnet.parse().ok()).collect()

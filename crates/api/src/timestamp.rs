@@ -11,8 +11,8 @@ use crate::{duration, time};
 /// Length of a date in the form `2026-01-02`.
 const DATE_LEN: usize = 10;
 
-/// Parses a Unix timestamp, a duration before `now`, or an RFC 3339 timestamp. In the last form, the time or its trailing
-/// components may be omitted, and the time zone defaults to the local one.
+/// Parses a Unix timestamp, a duration before `now`, or an RFC 3339 timestamp. In the last form,
+/// the time or its trailing components may be omitted, and the time zone defaults to the local one.
 pub fn parse(text: &str, now: SystemTime) -> Option<Timestamp> {
     parse_unix(text).or_else(|| parse_relative(text, now)).or_else(|| parse_date(text))
 }

@@ -1,7 +1,8 @@
-//! The image trust policy: which rule applies to an image, and whether the evidence about the image satisfies it.
+//! The image trust policy: which rule applies to an image, and whether the evidence about the image
+//! satisfies it.
 //!
-//! Managers and nodes share this decision. It depends only on the policy and on an [`ImageEvidence`], so a change of the
-//! policy takes effect without access to a registry.
+//! Managers and nodes share this decision. It depends only on the policy and on an
+//! [`ImageEvidence`], so a change of the policy takes effect without access to a registry.
 
 mod prefix;
 mod severity;
@@ -35,7 +36,8 @@ pub struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    /// Returns the rule with the longest prefix that matches `image`. An image ID matches only the rule for all images.
+    /// Returns the rule with the longest prefix that matches `image`. An image ID matches only the
+    /// rule for all images.
     pub fn rule_for(&self, image: &str) -> Option<&'a TrustRule> {
         let name = prefix::repository_name(image, self.registry_hosts);
         let matches = self.policy.rules.iter().filter_map(|rule| {
@@ -55,7 +57,8 @@ impl<'a> Evaluator<'a> {
             == prefix::resolve_prefix(b, self.registry_hosts)
     }
 
-    /// Returns how `image` violates its rule, in either mode. The caller must ensure that only the evidence's digest runs.
+    /// Returns how `image` violates its rule, in either mode. The caller must ensure that only the
+    /// evidence's digest runs.
     pub fn violation(&self, image: &str, evidence: Option<&ImageEvidence>) -> Option<Violation> {
         self.rule_violation(self.rule_for(image)?, image, evidence)
     }
@@ -82,14 +85,16 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    /// Returns the violations of the service's current images, according to the evidence stored with it.
+    /// Returns the violations of the service's current images, according to the evidence stored
+    /// with it.
     pub fn service_violations(&self, service: &Service) -> Vec<Violation> {
         let images = service.spec.iter().filter_map(|spec| spec.container());
         let images = images.flat_map(|container| container.images());
         images.filter_map(|image| self.service_violation(service, image)).collect()
     }
 
-    /// Returns how an image of the service violates its rule. Evidence about a tag proves nothing, because the tag can move.
+    /// Returns how an image of the service violates its rule. Evidence about a tag proves nothing,
+    /// because the tag can move.
     pub fn service_violation(&self, service: &Service, image: &str) -> Option<Violation> {
         if let Some(violation) = self.violation(image, service.image_evidence.get(image)) {
             return Some(violation);
@@ -98,8 +103,9 @@ impl<'a> Evaluator<'a> {
         if is_pinned { None } else { self.violation(image, None) }
     }
 
-    /// Returns whether one of the rule's keys or identities signed the image. A key that was removed from the policy, or
-    /// replaced under the same name, no longer matches. Neither does an identity that an earlier trusted root certified.
+    /// Returns whether one of the rule's keys or identities signed the image. A key that was
+    /// removed from the policy, or replaced under the same name, no longer matches. Neither does an
+    /// identity that an earlier trusted root certified.
     pub fn is_signed(&self, rule: &TrustRule, evidence: &ImageEvidence) -> bool {
         evidence
             .signers
@@ -188,7 +194,8 @@ impl NodeTrustPolicy {
 }
 
 impl TrustPolicy {
-    /// Replaces the trusted root at the time `now`, in nanoseconds. Identities must then be verified again.
+    /// Replaces the trusted root at the time `now`, in nanoseconds. Identities must then be
+    /// verified again.
     pub fn set_trusted_root(&mut self, root: &[u8], now: i64) {
         if self.trusted_root != root {
             self.trusted_root_id = if root.is_empty() { 0 } else { now };
@@ -208,8 +215,9 @@ impl TrustRule {
         !self.keys.is_empty() || !self.identities.is_empty()
     }
 
-    /// Returns whether the decision depends on more than the image's name. A rule for a registry requires that the image is
-    /// there, because any local image can be tagged with its name. Docker Hub is exempt: local images share its names.
+    /// Returns whether the decision depends on more than the image's name. A rule for a registry
+    /// requires that the image is there, because any local image can be tagged with its name.
+    /// Docker Hub is exempt: local images share its names.
     pub fn requires_evidence(&self) -> bool {
         let names_registry = prefix::names_registry(&self.prefix);
         !self.deny && (names_registry || self.requires_signature() || self.max_severity.is_some())
@@ -248,7 +256,8 @@ impl KeylessIdentity {
     }
 }
 
-/// Returns whether all of `text` matches `pattern`, in which `*` stands for any sequence of characters.
+/// Returns whether all of `text` matches `pattern`, in which `*` stands for any sequence of
+/// characters.
 fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
@@ -265,7 +274,8 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
     true
 }
 
-/// Returns `image` with the digest of `evidence`, or `None` if it already has a digest or was not resolved.
+/// Returns `image` with the digest of `evidence`, or `None` if it already has a digest or was not
+/// resolved.
 pub fn pin(image: &str, evidence: &ImageEvidence) -> Option<String> {
     let reference = ImageRef::parse(image).ok().filter(|reference| reference.digest.is_none())?;
     (!evidence.digest.is_empty()).then(|| reference.pinned(&evidence.digest).familiar())

@@ -1,5 +1,5 @@
-//! User namespace modes. A container either uses the host's user IDs or has a private ID range with no privileges on the
-//! host. The names `host` and `private` match Docker.
+//! User namespace modes. A container either uses the host's user IDs or has a private ID range with
+//! no privileges on the host. The names `host` and `private` match Docker.
 
 use crate::{TaskSpec, Userns};
 
@@ -61,7 +61,8 @@ pub fn resolve(spec: &TaskSpec, default: Userns) -> Userns {
     }
 }
 
-/// Returns the reason that the `auto` mode uses the host user namespace for `spec` on every node, if there is one.
+/// Returns the reason that the `auto` mode uses the host user namespace for `spec` on every node,
+/// if there is one.
 pub fn fallback_reason(spec: &TaskSpec) -> Option<String> {
     if let Some(conflict) = private_userns_conflict(spec) {
         return Some(conflict);
@@ -103,7 +104,8 @@ pub fn private_userns_conflict(spec: &TaskSpec) -> Option<String> {
     ))
 }
 
-/// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a user namespace.
+/// Returns whether the container may mount filesystems. The kernel allows few filesystem types in a
+/// user namespace.
 fn can_mount(spec: &TaskSpec) -> bool {
     let Some(container) = &spec.container else { return false };
     container.cap_add.iter().any(|name| normalize_capability(name) == "SYS_ADMIN")

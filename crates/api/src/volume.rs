@@ -38,7 +38,8 @@ impl Volume {
         self.operation.iter().chain(&self.history).find(|operation| operation.id == id)
     }
 
-    /// Moves the operation in progress, if any, to the history. `now` is in nanoseconds since the epoch.
+    /// Moves the operation in progress, if any, to the history. `now` is in nanoseconds since the
+    /// epoch.
     pub fn end_operation(&mut self, phase: VolumePhase, error: &str, now: i64) {
         let Some(mut operation) = self.operation.take() else { return };
         operation.set_phase(phase);

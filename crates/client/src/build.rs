@@ -15,8 +15,8 @@ pub use source::{ContextArchive, ContextSource, LocalContexts};
 use crate::engine::Engine;
 use crate::image::ImageError;
 
-/// Builds an image on `node`, or on the connected node if `None`. Returns the image ID, or the digest of the index if there are
-/// several platforms.
+/// Builds an image on `node`, or on the connected node if `None`. Returns the image ID, or the
+/// digest of the index if there are several platforms.
 pub async fn build_image(build: &ImageBuild<'_>, node: Option<&str>) -> Result<String, ImageError> {
     let BuildOptions { platforms, tags, .. } = build.options;
     match (platforms.len(), node) {

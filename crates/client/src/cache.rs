@@ -1,6 +1,7 @@
 //! Client-side cache of cluster objects and service statuses.
 //!
-//! A [`Subscription`] lists and watches the objects, and produces [`Update`]s. A [`Cache`] applies them and performs no I/O.
+//! A [`Subscription`] lists and watches the objects, and produces [`Update`]s. A [`Cache`] applies
+//! them and performs no I/O.
 
 mod focus;
 mod subscription;
@@ -27,7 +28,8 @@ pub struct Cache {
     /// Statuses computed by the managers, by service ID.
     pub statuses: BTreeMap<String, ServiceStatus>,
     pub tasks: BTreeMap<String, Task>,
-    /// Set if the cluster is too large for all tasks to be cached. `tasks` then contains only those of these sources.
+    /// Set if the cluster is too large for all tasks to be cached. `tasks` then contains only those
+    /// of these sources.
     pub task_sources: Option<BTreeMap<TaskSource, Coverage>>,
     pub networks: BTreeMap<String, Network>,
     /// Managed volumes, without those that are pending deletion.
@@ -38,7 +40,8 @@ pub struct Cache {
 /// Freshness of a cache.
 #[derive(Debug, Clone, Default)]
 pub struct SyncStatus {
-    /// Time at which the leader last confirmed the cache as current. `None` before the first snapshot.
+    /// Time at which the leader last confirmed the cache as current. `None` before the first
+    /// snapshot.
     pub confirmed_at: Option<Instant>,
     /// Error since the last confirmation, if any.
     pub error: Option<SyncError>,
@@ -53,8 +56,8 @@ pub enum Update {
     Changed(WatchMessage),
     /// The statuses and the tasks in focus of a large cluster, which replace the previous ones.
     Polled(Sample),
-    /// The leader responded, so the cache is current. Contains the managers, with the leadership and reachability that watch
-    /// events omit.
+    /// The leader responded, so the cache is current. Contains the managers, with the leadership
+    /// and reachability that watch events omit.
     Confirmed(Vec<Node>),
     /// The connection failed and is being replaced.
     Disconnected(SyncError),
@@ -88,7 +91,8 @@ impl Cache {
         self.apply_with(update, now, |_, _| {})
     }
 
-    /// Like [`Self::apply`], but calls `observe` for each event while the cache still contains the previous object.
+    /// Like [`Self::apply`], but calls `observe` for each event while the cache still contains the
+    /// previous object.
     pub fn apply_with(
         &mut self,
         update: Update,
@@ -136,7 +140,8 @@ impl Cache {
         }
     }
 
-    /// Returns whether the cache has a newer version of the object. A snapshot can be newer than the events that follow it.
+    /// Returns whether the cache has a newer version of the object. A snapshot can be newer than
+    /// the events that follow it.
     fn is_outdated(&self, object: &Object) -> bool {
         has_newer(&self.nodes, object)
             || has_newer(&self.services, object)

@@ -1,5 +1,5 @@
-//! Control API calls that are retried across leader changes and daemon restarts. All attempts share one request ID, so
-//! the operation is executed at most once.
+//! Control API calls that are retried across leader changes and daemon restarts. All attempts share
+//! one request ID, so the operation is executed at most once.
 
 use std::time::Duration;
 
@@ -15,16 +15,19 @@ use tonic::{Request, Response, Status};
 use crate::error::{CallError, denial_reason, is_transient, may_depend_on_role};
 use crate::{Client, Transport};
 
-/// Default retry timeout. Covers two elections of up to 2 s each and a daemon restart; a longer outage indicates a loss
-/// of quorum.
+/// Default retry timeout. Covers two elections of up to 2 s each and a daemon restart; a longer
+/// outage indicates a loss of quorum.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(12);
 /// Delay before the retry callback is invoked.
 pub(crate) const RETRY_CALLBACK_DELAY: Duration = Duration::from_secs(3);
-/// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy host.
+/// Retry timeout for a write with an unknown outcome. Elections can fail several times on a busy
+/// host.
 const INDETERMINATE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Delay between the first attempts. A leader whose process has exited is replaced within a few of these.
+/// Delay between the first attempts. A leader whose process has exited is replaced within a few of
+/// these.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(10);
-/// Maximum delay between attempts: much shorter than an election timeout and much longer than a round trip.
+/// Maximum delay between attempts: much shorter than an election timeout and much longer than a
+/// round trip.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// Default timeout for one attempt. A manager without quorum can block a read.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -32,8 +35,8 @@ pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);
 /// Control API client that attaches one request ID to all requests.
 pub type Control = ControlClient<InterceptedService<Transport, RequestIdInterceptor>>;
 
-/// Attaches a request ID. A manager that has already executed the request returns the original response instead of
-/// executing it again.
+/// Attaches a request ID. A manager that has already executed the request returns the original
+/// response instead of executing it again.
 #[derive(Debug, Clone)]
 pub struct RequestIdInterceptor {
     id: MetadataValue<Ascii>,
@@ -73,9 +76,9 @@ macro_rules! call {
 }
 
 impl Client {
-    /// Calls `method`, retrying while there is no leader or the daemon is restarting. All attempts share one request ID,
-    /// so the operation is executed at most once. A write that may have been applied is retried for longer to determine
-    /// its outcome.
+    /// Calls `method`, retrying while there is no leader or the daemon is restarting. All attempts
+    /// share one request ID, so the operation is executed at most once. A write that may have been
+    /// applied is retried for longer to determine its outcome.
     pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T, CallError>
     where
         F: Fn(Control) -> Fut,
@@ -95,8 +98,8 @@ impl Client {
         }
     }
 
-    /// Converts a failed status into a [`CallError`]. If the node is not a usable manager, that is reported instead of
-    /// the status.
+    /// Converts a failed status into a [`CallError`]. If the node is not a usable manager, that is
+    /// reported instead of the status.
     pub async fn classify_error(&self, status: Status) -> CallError {
         if let Some(reason) = denial_reason(&status) {
             return CallError::Rejected(Status::permission_denied(reason));
@@ -209,8 +212,8 @@ mod tests {
         Client::new(missing)
     }
 
-    /// Calls `method` with the first attempt failing with `first`, and later attempts finding no leader until `until`
-    /// has elapsed.
+    /// Calls `method` with the first attempt failing with `first`, and later attempts finding no
+    /// leader until `until` has elapsed.
     async fn call_with_outage(
         client: Client,
         method: &str,

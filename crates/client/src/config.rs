@@ -1,4 +1,5 @@
-//! Client configuration: named contexts with their credentials, and the selection of the daemon to connect to.
+//! Client configuration: named contexts with their credentials, and the selection of the daemon to
+//! connect to.
 
 pub mod context;
 mod error;

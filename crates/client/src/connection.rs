@@ -1,5 +1,5 @@
-//! Replaceable connection to the managers. An unresponsive connection is replaced by a new one, which may reach a different
-//! manager.
+//! Replaceable connection to the managers. An unresponsive connection is replaced by a new one,
+//! which may reach a different manager.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ impl Connection {
     }
 }
 
-/// Creates a connection that always uses the same client, which reopens its transport when that fails.
+/// Creates a connection that always uses the same client, which reopens its transport when that
+/// fails.
 impl From<Client> for Connection {
     fn from(client: Client) -> Self {
         Self::new(Arc::new(move || client.clone()))

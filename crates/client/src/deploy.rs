@@ -1,5 +1,5 @@
-//! The deployment pipeline of `swarmctl`, GitOps and the web UI: validates a converted stack, builds and pushes its images, pins
-//! the other images to digests, and applies it.
+//! The deployment pipeline of `swarmctl`, GitOps and the web UI: validates a converted stack,
+//! builds and pushes its images, pins the other images to digests, and applies it.
 
 mod error;
 mod images;

@@ -1,5 +1,5 @@
-//! Connections to remote daemons, over TLS with a client certificate or through the user's `ssh`. With multiple
-//! endpoints, the first to respond is used.
+//! Connections to remote daemons, over TLS with a client certificate or through the user's `ssh`.
+//! With multiple endpoints, the first to respond is used.
 
 use std::io;
 use std::path::Path;
@@ -41,15 +41,15 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// Connects to the first endpoint that responds, and fails if none does. The client reconnects on demand to any
-    /// available endpoint.
+    /// Connects to the first endpoint that responds, and fails if none does. The client reconnects
+    /// on demand to any available endpoint.
     pub async fn open(self) -> io::Result<Client> {
         let stream = self.connect(0).await?;
         Ok(Arc::new(self).client(0, Some(stream)))
     }
 
-    /// Returns a connection that starts with `client`. Each reconnect prefers the next endpoint, because a reachable daemon
-    /// may be partitioned from the rest of the cluster.
+    /// Returns a connection that starts with `client`. Each reconnect prefers the next endpoint,
+    /// because a reachable daemon may be partitioned from the rest of the cluster.
     pub fn into_connection(self, client: Client) -> Connection {
         let endpoints = Arc::new(self);
         let next_index = AtomicUsize::new(1);
@@ -61,7 +61,8 @@ impl Endpoints {
         Connection::starting_with(client, Arc::new(connect))
     }
 
-    /// Builds a client that uses `stream`, if any, for its first connection, and otherwise prefers the endpoint at `first`.
+    /// Builds a client that uses `stream`, if any, for its first connection, and otherwise prefers
+    /// the endpoint at `first`.
     fn client(self: Arc<Self>, first: usize, stream: Option<Box<dyn Transport>>) -> Client {
         let stream = Mutex::new(stream);
         Client::with_connector(move || {
@@ -82,8 +83,8 @@ impl Endpoints {
         urls.join(" or ")
     }
 
-    /// Tries the endpoints in order from index `first`, starting the next attempt after `ATTEMPT_DELAY` or a failure, and
-    /// returns the first established connection.
+    /// Tries the endpoints in order from index `first`, starting the next attempt after
+    /// `ATTEMPT_DELAY` or a failure, and returns the first established connection.
     async fn connect(&self, first: usize) -> io::Result<Box<dyn Transport>> {
         let (skipped, preferred) = self.endpoints.split_at(first % self.endpoints.len().max(1));
         let mut remaining = preferred.iter().chain(skipped);

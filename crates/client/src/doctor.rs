@@ -122,8 +122,8 @@ fn merge(report: &mut DiagnoseResponse, mut listed: Vec<Problem>) {
     report.problems = root_causes(problems);
 }
 
-/// Returns one line for each service that fell back to the host user namespace, and each reason. Ignores tasks that have been
-/// shut down.
+/// Returns one line for each service that fell back to the host user namespace, and each reason.
+/// Ignores tasks that have been shut down.
 pub fn userns_fallback_notes(tasks: &[Task]) -> BTreeSet<String> {
     let mut notes = BTreeSet::new();
     for task in tasks.iter().filter(|task| task.should_run()) {

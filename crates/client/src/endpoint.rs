@@ -127,8 +127,8 @@ impl Display for Endpoint {
     }
 }
 
-/// Returns the endpoints on which the managers among `nodes` accept remote clients, and whether any manager is listening. If
-/// none is, returns each manager's address with the default port instead.
+/// Returns the endpoints on which the managers among `nodes` accept remote clients, and whether any
+/// manager is listening. If none is, returns each manager's address with the default port instead.
 pub fn manager_endpoints(nodes: &[Node]) -> (Vec<String>, bool) {
     let mut listening = Vec::new();
     let mut assumed = Vec::new();

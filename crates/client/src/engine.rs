@@ -1,6 +1,7 @@
 //! Client for the Docker Engine API of the connected node, or of another node through a manager.
 //!
-//! [`Engine`] has a typed method for each common call, and [`Engine::get`], [`Engine::post`] and [`Engine::delete`] for the rest.
+//! [`Engine`] has a typed method for each common call, and [`Engine::get`], [`Engine::post`] and
+//! [`Engine::delete`] for the rest.
 
 mod container;
 mod error;
@@ -47,7 +48,8 @@ pub type Query<'q> = [(&'q str, &'q str)];
 /// Characters to percent-encode: all except the unreserved set (RFC 3986, section 2.3).
 const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// Maximum size of an error response in bytes. The response may come from a worker, which is not trusted.
+/// Maximum size of an error response in bytes. The response may come from a worker, which is not
+/// trusted.
 const MAX_ERROR_SIZE: usize = 1 << 20;
 
 /// Request body.
@@ -93,7 +95,8 @@ impl Engine {
         Self { client: client.clone(), node: node.map(str::to_owned), response_limit: None }
     }
 
-    /// Rejects JSON responses of more than `limit` bytes. A daemon must set a limit, because workers are not trusted.
+    /// Rejects JSON responses of more than `limit` bytes. A daemon must set a limit, because
+    /// workers are not trusted.
     pub fn with_response_limit(self, limit: usize) -> Self {
         Self { response_limit: Some(limit), ..self }
     }
@@ -143,7 +146,8 @@ impl Engine {
         self.decode(self.request(Method::GET, path).await?).await
     }
 
-    /// Sends a POST request and decodes the response. Use `()` for an empty request or response body.
+    /// Sends a POST request and decodes the response. Use `()` for an empty request or response
+    /// body.
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: String,

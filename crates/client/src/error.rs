@@ -12,7 +12,8 @@ pub enum CallError {
     /// The daemon rejected the request.
     #[error("{}", .0.message())]
     Rejected(Status),
-    /// The node cannot serve cluster requests, and retrying will not help. The node information contains the reason.
+    /// The node cannot serve cluster requests, and retrying will not help. The node information
+    /// contains the reason.
     #[error("{}", not_manager_message(.0))]
     NotManager(Box<InfoResponse>),
     /// The cluster has no leader, or the leader did not respond in time.
@@ -21,13 +22,15 @@ pub enum CallError {
     /// The daemon is not responding on its socket.
     #[error("the connection to the daemon was lost")]
     ConnectionLost,
-    /// The write may or may not have been applied. The source is the error that prevented confirmation.
+    /// The write may or may not have been applied. The source is the error that prevented
+    /// confirmation.
     #[error("the outcome of the request is unknown")]
     Indeterminate(#[source] Box<CallError>),
 }
 
 impl CallError {
-    /// Classifies a failed call using the node's `info`, which is `None` if the daemon no longer responds.
+    /// Classifies a failed call using the node's `info`, which is `None` if the daemon no longer
+    /// responds.
     pub(crate) fn new(status: Status, info: Option<InfoResponse>) -> Self {
         match info {
             None => Self::ConnectionLost,

@@ -1,4 +1,5 @@
-//! The user of an image operation or deployment, who provides registry credentials and receives progress.
+//! The user of an image operation or deployment, who provides registry credentials and receives
+//! progress.
 
 use std::io;
 

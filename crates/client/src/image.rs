@@ -1,4 +1,5 @@
-//! Images of services: pinning to a digest, so that all nodes run the same image, and names in the cluster registry.
+//! Images of services: pinning to a digest, so that all nodes run the same image, and names in the
+//! cluster registry.
 
 mod error;
 pub mod registry;
@@ -49,7 +50,8 @@ impl PinnedImage {
         }
     }
 
-    /// Like [`Self::apply`], for a spec from a Compose file, whose `platform` takes precedence over those of the image.
+    /// Like [`Self::apply`], for a spec from a Compose file, whose `platform` takes precedence over
+    /// those of the image.
     pub fn apply_to_declared(&self, spec: &mut ServiceSpec) {
         match Self::from_spec(spec) {
             Some(declared) if !declared.platforms.is_empty() => {
@@ -85,8 +87,9 @@ pub fn add_default_tag(spec: &mut ServiceSpec) {
     }
 }
 
-/// Resolves `image` to a digest. Returns `None` instead of an error if that fails, because other nodes may still be able
-/// to reach the registry. Returns an error if this client is not allowed to use the image.
+/// Resolves `image` to a digest. Returns `None` instead of an error if that fails, because other
+/// nodes may still be able to reach the registry. Returns an error if this client is not allowed to
+/// use the image.
 pub async fn resolve(
     client: &Client,
     frontend: &dyn Frontend,

@@ -1,14 +1,19 @@
 //! The SDK for `swarmd`, shared by the CLI, the terminal UI, the web UI and the Docker API server.
 //!
-//! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which retries across leader
-//! changes with a single request ID. Failures are reported as [`CallError`].
+//! [`Client`] has one accessor per gRPC service. Control API requests use [`Client::call`], which
+//! retries across leader changes with a single request ID. Failures are reported as [`CallError`].
 //!
-//! - [`config`], [`endpoint`], [`dial`], [`ssh`]: contexts, daemon addresses, and connections over a Unix socket, TLS or SSH.
-//! - [`watch`], [`cache`]: the resumable change stream, and the cache of cluster objects that is built on it.
-//! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and drain.
+//! - [`config`], [`endpoint`], [`dial`], [`ssh`]: contexts, daemon addresses, and connections over
+//!   a Unix socket, TLS or SSH.
+//! - [`watch`], [`cache`]: the resumable change stream, and the cache of cluster objects that is
+//!   built on it.
+//! - [`operation`]: updates that are retried on conflict, such as scale, restart, roll back and
+//!   drain.
 //! - [`rollout`]: waiting for services to converge.
-//! - [`stack`], [`deploy`]: stack changes, and the pipeline that builds and pins the images of a deployment.
-//! - [`image`], [`build`], [`frontend`]: image resolution, transfers and builds, and their interface to the user.
+//! - [`stack`], [`deploy`]: stack changes, and the pipeline that builds and pins the images of a
+//!   deployment.
+//! - [`image`], [`build`], [`frontend`]: image resolution, transfers and builds, and their
+//!   interface to the user.
 //! - [`volume`]: the state of volume operations.
 //! - [`doctor`]: cluster diagnostics.
 //! - [`engine`]: the Docker Engine API of any node.
@@ -161,8 +166,8 @@ const MAX_MESSAGE_SIZE: usize = 256 << 20;
 
 /// Placeholder URI. The connector determines the actual address.
 const PLACEHOLDER_URI: &str = "http://localhost";
-/// Keepalive interval and timeout for remote connections with active requests. Tolerates slow links while still
-/// detecting broken ones.
+/// Keepalive interval and timeout for remote connections with active requests. Tolerates slow links
+/// while still detecting broken ones.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// Tower service that carries requests to the daemon.
@@ -183,13 +188,15 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for the Unix socket at `socket`. The connection is established on the first call.
+    /// Creates a client for the Unix socket at `socket`. The connection is established on the first
+    /// call.
     pub fn new(socket: PathBuf) -> Self {
         let connect = move || UnixStream::connect(socket.clone());
         Self::connect_lazy(Endpoint::from_static(PLACEHOLDER_URI), connect)
     }
 
-    /// Creates a client for a remote daemon. `connect` opens each connection, starting with the first call.
+    /// Creates a client for a remote daemon. `connect` opens each connection, starting with the
+    /// first call.
     pub fn with_connector<F, C>(connect: impl Fn() -> F + Send + 'static) -> Self
     where
         F: Future<Output = io::Result<C>> + Send + 'static,
@@ -241,8 +248,8 @@ impl Client {
         }
     }
 
-    /// Sets how long calls are retried while there is no leader. The default covers one election; use a longer timeout
-    /// to monitor a long-running operation.
+    /// Sets how long calls are retried while there is no leader. The default covers one election;
+    /// use a longer timeout to monitor a long-running operation.
     pub fn with_retry_timeout(self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self }
     }
@@ -252,13 +259,14 @@ impl Client {
         Self { attempt_timeout, ..self }
     }
 
-    /// Sets a callback that is invoked once, with the cause, when a call has been retried for longer than a normal election.
+    /// Sets a callback that is invoked once, with the cause, when a call has been retried for
+    /// longer than a normal election.
     pub fn with_retry_callback(self, on_retry: fn(&CallError)) -> Self {
         Self { on_retry: Some(on_retry), ..self }
     }
 
-    /// Enables replica reads, which avoid a round trip to the leader. Results may be slightly stale, but include all
-    /// writes sent through this daemon.
+    /// Enables replica reads, which avoid a round trip to the leader. Results may be slightly
+    /// stale, but include all writes sent through this daemon.
     pub fn with_replica_reads(self) -> Self {
         Self { allows_replica_reads: true, ..self }
     }

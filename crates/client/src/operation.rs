@@ -1,6 +1,8 @@
-//! Read-modify-write operations on cluster objects. Each is retried if another writer modifies the object concurrently.
+//! Read-modify-write operations on cluster objects. Each is retried if another writer modifies the
+//! object concurrently.
 //!
-//! Operations that take a closure are generic over its error type, which must also represent a failed call.
+//! Operations that take a closure are generic over its error type, which must also represent a
+//! failed call.
 
 mod retry;
 mod service;
@@ -52,7 +54,8 @@ impl Client {
         .await
     }
 
-    /// Replaces the spec of a network with the result of `new_spec`, and returns the manager's warnings.
+    /// Replaces the spec of a network with the result of `new_spec`, and returns the manager's
+    /// warnings.
     pub async fn update_network<E: From<CallError>>(
         &self,
         reference: &str,

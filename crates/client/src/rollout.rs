@@ -1,5 +1,5 @@
-//! Waits for services to converge. The wait fails if an update is paused or rolled back, if tasks keep failing, or if a
-//! volume cannot be moved.
+//! Waits for services to converge. The wait fails if an update is paused or rolled back, if tasks
+//! keep failing, or if a volume cannot be moved.
 
 mod deadline;
 mod progress;
@@ -30,7 +30,8 @@ const TICK_INTERVAL: Duration = Duration::from_millis(200);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between requests for the comparison of a canary release, and their timeout.
 const CANARY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time without progress after which the default wait is aborted. Image pulls and volume moves are considered progress.
+/// Time without progress after which the default wait is aborted. Image pulls and volume moves are
+/// considered progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Condition under which a wait is aborted.
@@ -110,7 +111,8 @@ pub struct Waiter {
 }
 
 impl Waiter {
-    /// Starts to watch `targets`. The client's retry timeout and retry callback apply to outages of the managers.
+    /// Starts to watch `targets`. The client's retry timeout and retry callback apply to outages of
+    /// the managers.
     pub fn start(client: Client, targets: Vec<WaitTarget>, deadline: Deadline) -> Self {
         let ids = targets.iter().map(|target| target.service_id.clone()).collect();
         let watcher = Client { on_retry: None, retry_timeout: RETRY_TIMEOUT, ..client.clone() };
@@ -133,7 +135,8 @@ impl Waiter {
         &self.rollouts
     }
 
-    /// Waits until the progress may have changed. Returns `false`, without waiting, if all rollouts have finished.
+    /// Waits until the progress may have changed. Returns `false`, without waiting, if all rollouts
+    /// have finished.
     pub async fn advance(&mut self) -> Result<bool, WaitError> {
         if self.rollouts.iter().all(Rollout::is_finished) {
             return Ok(false);
@@ -155,7 +158,8 @@ impl Waiter {
         }
     }
 
-    /// Returns whether the cache is current. Fails if the error is permanent or the outage exceeds the retry timeout.
+    /// Returns whether the cache is current. Fails if the error is permanent or the outage exceeds
+    /// the retry timeout.
     fn check_connection(&mut self) -> Result<bool, CallError> {
         let Some(error) = self.cache.sync.error.clone().map(CallError::from) else {
             self.disconnected_at = None;
@@ -175,8 +179,8 @@ impl Waiter {
         Ok(false)
     }
 
-    /// Compares the cache with the managers' state for the rollouts whose monitor period ends by `now`. A lost connection
-    /// takes seconds to detect, and looks like stable tasks until then.
+    /// Compares the cache with the managers' state for the rollouts whose monitor period ends by
+    /// `now`. A lost connection takes seconds to detect, and looks like stable tasks until then.
     async fn is_stability_confirmed(&self, now: Instant) -> bool {
         let mut ids = Vec::new();
         for rollout in &self.rollouts {
@@ -287,7 +291,8 @@ impl Waiter {
         self.fail_dependents();
     }
 
-    /// Refreshes the comparison that is the most outdated. It is not in the store, so the watch does not report it.
+    /// Refreshes the comparison that is the most outdated. It is not in the store, so the watch
+    /// does not report it.
     async fn poll_canaries(&mut self) {
         let due = self.rollouts.iter_mut().filter(|entry| entry.is_canary_poll_due(&self.cache));
         let Some(entry) = due.min_by_key(|entry| entry.canary_polled_at) else { return };

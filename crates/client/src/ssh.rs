@@ -1,5 +1,5 @@
-//! SSH destinations, and the `ssh` command that connects to them. The system's `ssh` is used, so the user's configuration,
-//! agent and jump hosts apply.
+//! SSH destinations, and the `ssh` command that connects to them. The system's `ssh` is used, so
+//! the user's configuration, agent and jump hosts apply.
 
 use std::fmt::{Display, Formatter};
 use std::path::Path;
@@ -30,7 +30,8 @@ impl Destination {
         Endpoint::Ssh { login: self.login.clone(), port: self.port, socket: DEFAULT_SOCKET.into() }
     }
 
-    /// Returns the command that runs `remote_command` with the user's login shell. `options` are in `ssh_config` format.
+    /// Returns the command that runs `remote_command` with the user's login shell. `options` are in
+    /// `ssh_config` format.
     pub fn command(&self, options: &[&str], remote_command: &str) -> Command {
         let mut ssh = Command::new("ssh");
         ssh.args(["-T", "-o", "ConnectTimeout=30"]);
@@ -52,7 +53,8 @@ impl FromStr for Destination {
 
     fn from_str(text: &str) -> Result<Self, InvalidDestination> {
         let authority = text.strip_prefix("ssh://").unwrap_or(text);
-        // A destination can come from a node label, and OpenSSH before 9.6 passes it to the shell of a `ProxyCommand` unquoted.
+        // A destination can come from a node label, and OpenSSH before 9.6 passes it to the shell
+        // of a `ProxyCommand` unquoted.
         if !authority.chars().all(|c| c.is_alphanumeric() || "@:[]._-+%=,/".contains(c)) {
             return Err(InvalidDestination(text.to_owned()));
         }

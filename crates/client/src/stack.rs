@@ -1,5 +1,6 @@
-//! Stack deployment and rollback. The managers plan and commit each change in one transaction, so an interrupted caller
-//! leaves either the old or the new stack. The caller converts Compose files to a spec.
+//! Stack deployment and rollback. The managers plan and commit each change in one transaction, so
+//! an interrupted caller leaves either the old or the new stack. The caller converts Compose files
+//! to a spec.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use swarm_api::object::Stored;
@@ -47,7 +48,8 @@ pub enum StackChange {
 }
 
 impl StackChange {
-    /// Commits the change. Secrets and configs that do not fit in the transaction are uploaded first.
+    /// Commits the change. Secrets and configs that do not fit in the transaction are uploaded
+    /// first.
     pub async fn commit(mut self, client: &Client) -> Result<StackResult, CallError> {
         let uploads = self.split_uploads()?;
         if !uploads.is_empty() {
@@ -90,8 +92,8 @@ impl StackChange {
         call!(client, simulate_change, SimulateChangeRequest { change, validate_only })
     }
 
-    /// Reduces the spec to the size limit and returns the uploads. Reports a spec that remains too large, because a request
-    /// above the transport's limit would never reach the managers' check.
+    /// Reduces the spec to the size limit and returns the uploads. Reports a spec that remains too
+    /// large, because a request above the transport's limit would never reach the managers' check.
     fn split_uploads(&mut self) -> Result<Vec<StackSpec>, CallError> {
         let Self::Deploy(ApplyStackRequest { spec: Some(spec), .. }) = self else {
             return Ok(Vec::new());

@@ -43,7 +43,8 @@ pub fn retry_reason(operation: &VolumeOperation) -> &str {
     operation.progress.as_ref().map_or("", |progress| &progress.error)
 }
 
-/// Returns the label for the finalizing phase. A backup spends its whole duration in that phase if it stops the tasks.
+/// Returns the label for the finalizing phase. A backup spends its whole duration in that phase if
+/// it stops the tasks.
 pub fn finalizing_label(operation: &VolumeOperation) -> &'static str {
     if operation.kind() == VolumeOperationKind::Backup { "tasks stopped" } else { "finalizing" }
 }
@@ -58,7 +59,8 @@ pub fn describe_progress(operation: &VolumeOperation) -> String {
     }
 }
 
-/// Describes an operation that has ended, such as `move of volume db failed: not enough disk space`.
+/// Describes an operation that has ended, such as
+/// `move of volume db failed: not enough disk space`.
 pub fn describe_result(volume: &str, operation: &VolumeOperation) -> String {
     let result = match operation.phase() {
         VolumePhase::Canceled => "was canceled",
@@ -71,7 +73,8 @@ pub fn describe_result(volume: &str, operation: &VolumeOperation) -> String {
 /// Detects automatic moves that fail during a wait.
 #[derive(Debug, Default)]
 pub struct FailedMoves {
-    /// IDs of the moves that had already failed at the start of the wait. Their cause may have been fixed since.
+    /// IDs of the moves that had already failed at the start of the wait. Their cause may have been
+    /// fixed since.
     initial_ids: Option<BTreeSet<String>>,
 }
 

@@ -31,8 +31,8 @@ impl Watch {
         Self { request, stream: None }
     }
 
-    /// Returns the next message, using `client` to open the stream if it is closed. The first message of each stream has no
-    /// events. An error closes the stream.
+    /// Returns the next message, using `client` to open the stream if it is closed. The first
+    /// message of each stream has no events. An error closes the stream.
     pub async fn next(&mut self, client: &Client) -> Result<WatchMessage, Status> {
         let time_limit = if self.stream.is_some() { Duration::MAX } else { OPEN_TIMEOUT };
         let result = match timeout(time_limit, self.receive(client)).await {
@@ -47,7 +47,8 @@ impl Watch {
         result
     }
 
-    /// Replaces the selectors. The next call to [`Self::next`] opens a new stream, which continues after the last message.
+    /// Replaces the selectors. The next call to [`Self::next`] opens a new stream, which continues
+    /// after the last message.
     pub fn set_selectors(&mut self, selectors: Vec<WatchSelector>) {
         self.request.selectors = selectors;
         self.close();

@@ -1,5 +1,5 @@
-//! Applies a command to each object named on the command line. As in Docker, a failure does not stop the command: the
-//! errors are reported together at the end.
+//! Applies a command to each object named on the command line. As in Docker, a failure does not
+//! stop the command: the errors are reported together at the end.
 
 use std::fmt::Display;
 

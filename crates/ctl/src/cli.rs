@@ -188,7 +188,8 @@ impl Cli {
     }
 }
 
-/// Returns whether `args`, starting with the binary name, invoke `run`, even if the remaining arguments are invalid.
+/// Returns whether `args`, starting with the binary name, invoke `run`, even if the remaining
+/// arguments are invalid.
 pub fn is_run_command(args: &[OsString]) -> bool {
     let mut args = command_args(args).peekable();
     let _ = args.next_if_eq(&"container");
@@ -206,8 +207,8 @@ fn command_args(args: &[OsString]) -> impl Iterator<Item = &str> {
     args
 }
 
-/// Allows boolean flags to accept `=true` and `=false`, as in Docker. Used only for parsing, because the help output
-/// would list the values for every flag.
+/// Allows boolean flags to accept `=true` and `=false`, as in Docker. Used only for parsing,
+/// because the help output would list the values for every flag.
 fn with_bool_values(command: clap::Command) -> clap::Command {
     command.mut_args(with_bool_value).mut_subcommands(with_bool_values)
 }

@@ -1,5 +1,5 @@
-//! Daemon connection shared by all cluster commands. Retries calls while the cluster has no leader and converts errors
-//! to user-facing messages.
+//! Daemon connection shared by all cluster commands. Retries calls while the cluster has no leader
+//! and converts errors to user-facing messages.
 
 pub mod fan_out;
 pub mod target;
@@ -43,7 +43,8 @@ impl Deref for Client {
     }
 }
 
-/// Checks that a daemon is listening on the Unix socket at `path`. `host` is the address to use in error messages.
+/// Checks that a daemon is listening on the Unix socket at `path`. `host` is the address to use in
+/// error messages.
 async fn probe_socket(path: &Path, host: &str) -> Result<()> {
     match UnixStream::connect(path).await {
         Ok(_) => Ok(()),
@@ -79,7 +80,8 @@ impl Client {
         Ok(Client { daemon, target: target.clone(), host })
     }
 
-    /// Returns a connection that fails over to the other endpoints of the cluster, for long-running commands.
+    /// Returns a connection that fails over to the other endpoints of the cluster, for long-running
+    /// commands.
     pub fn to_connection(&self) -> Result<Connection> {
         Ok(self.target.resolve()?.into_connection(self.daemon.clone()))
     }
@@ -89,8 +91,9 @@ impl Client {
         &self.target
     }
 
-    /// Returns a client for commands that monitor a background operation. The client waits for a leader for up to
-    /// `LEADER_TIMEOUT`, or `command_timeout` if that is shorter, and prints the reason for waiting.
+    /// Returns a client for commands that monitor a background operation. The client waits for a
+    /// leader for up to `LEADER_TIMEOUT`, or `command_timeout` if that is shorter, and prints the
+    /// reason for waiting.
     pub fn with_leader_wait(&self, command_timeout: Option<Duration>) -> Self {
         let timeout = command_timeout.map_or(LEADER_TIMEOUT, |limit| limit.min(LEADER_TIMEOUT));
         let daemon =
@@ -98,7 +101,8 @@ impl Client {
         Client { daemon, ..self.clone() }
     }
 
-    /// Returns a client for requests that read a backup repository, which may be slow or unreachable.
+    /// Returns a client for requests that read a backup repository, which may be slow or
+    /// unreachable.
     pub fn with_repository_timeout(&self) -> Self {
         Client {
             daemon: self.daemon.clone().with_attempt_timeout(REPOSITORY_TIMEOUT),
@@ -106,7 +110,8 @@ impl Client {
         }
     }
 
-    /// Returns a client for requests that read all files of the cluster registry. A garbage collection makes two such calls.
+    /// Returns a client for requests that read all files of the cluster registry. A garbage
+    /// collection makes two such calls.
     pub fn with_registry_timeout(&self) -> Self {
         let timeout = 3 * swarm_api::registry_content::STORAGE_TIMEOUT;
         Client { daemon: self.daemon.clone().with_attempt_timeout(timeout), ..self.clone() }
@@ -122,8 +127,8 @@ impl Client {
         into_local_response(result)
     }
 
-    /// Calls a manager by running `send_request`, retrying while there is no leader or the daemon is restarting.
-    /// `method` is the name of the RPC.
+    /// Calls a manager by running `send_request`, retrying while there is no leader or the daemon
+    /// is restarting. `method` is the name of the RPC.
     pub async fn call<T, F, Fut>(&self, method: &str, send_request: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
@@ -132,13 +137,14 @@ impl Client {
         self.daemon.call(method, send_request).await.map_err(|error| self.convert_error(error))
     }
 
-    /// Converts the status of a failed call to a user-facing error. If the call failed because this node is not a
-    /// manager, the error says so.
+    /// Converts the status of a failed call to a user-facing error. If the call failed because this
+    /// node is not a manager, the error says so.
     pub async fn status_to_error(&self, status: Status) -> Error {
         self.convert_error(self.daemon.classify_error(status).await)
     }
 
-    /// Converts the error of an SDK operation to a user-facing error. Errors other than failed calls are returned unchanged.
+    /// Converts the error of an SDK operation to a user-facing error. Errors other than failed
+    /// calls are returned unchanged.
     pub fn convert_error(&self, error: impl Into<Error>) -> Error {
         let error = match error.into().downcast::<CallError>() {
             Ok(error) => error,

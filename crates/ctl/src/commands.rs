@@ -1,4 +1,5 @@
-//! The commands of `swarmctl`: one module per noun, and one file per verb. They parse flags and print results.
+//! The commands of `swarmctl`: one module per noun, and one file per verb. They parse flags and
+//! print results.
 
 pub mod acme;
 pub mod api_client;

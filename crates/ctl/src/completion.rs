@@ -1,5 +1,5 @@
-//! Shell completion for commands, flags and object names. `swarmctl completion` prints a small script that calls back
-//! into [`complete`] for candidates.
+//! Shell completion for commands, flags and object names. `swarmctl completion` prints a small
+//! script that calls back into [`complete`] for candidates.
 //!
 //! - `request`: parses the shell's request and formats candidates.
 //! - `arguments`: maps arguments to object kinds.
@@ -46,7 +46,8 @@ impl CompletionFlags {
     }
 }
 
-/// Prints the candidates for the current word, one per line. Errors are not reported, because they would disrupt the prompt.
+/// Prints the candidates for the current word, one per line. Errors are not reported, because they
+/// would disrupt the prompt.
 pub fn complete(request: &[OsString]) -> Result<()> {
     let Some((shell, line)) = CommandLine::parse(request) else { return Ok(()) };
     let matches = find_candidates(&line);
@@ -75,8 +76,8 @@ fn find_candidates(line: &CommandLine) -> Vec<CompletionCandidate> {
     filter_flags(candidates.unwrap_or_default(), line.current_word())
 }
 
-/// Keeps long flags only if the current word starts with `-` or there are no other candidates. Short flags are always
-/// omitted, because typing them is faster than completing them.
+/// Keeps long flags only if the current word starts with `-` or there are no other candidates.
+/// Short flags are always omitted, because typing them is faster than completing them.
 fn filter_flags(
     mut candidates: Vec<CompletionCandidate>,
     current_word: &str,

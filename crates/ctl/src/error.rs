@@ -51,7 +51,8 @@ impl From<tonic::Status> for DaemonError {
     }
 }
 
-/// Error that exits with this code without printing a message, because the failure has already been reported.
+/// Error that exits with this code without printing a message, because the failure has already been
+/// reported.
 #[derive(Debug)]
 pub struct SilentExit(pub u8);
 
@@ -97,8 +98,8 @@ pub fn join_errors(errors: Vec<Error>) -> Result<()> {
     Err(anyhow::anyhow!(lines.join("\n")))
 }
 
-/// Prints a usage error on one line and returns the exit code. `run` uses a distinct code, so that it is not mistaken
-/// for the container's exit code.
+/// Prints a usage error on one line and returns the exit code. `run` uses a distinct code, so that
+/// it is not mistaken for the container's exit code.
 pub fn report_usage_error(error: &clap::Error, is_run: bool) -> ExitCode {
     crate::output::diagnostic(usage_message(error));
     ExitCode::from(if is_run { EXIT_RUN_FAILED } else { EXIT_USAGE })
@@ -125,7 +126,8 @@ fn usage_message(error: &clap::Error) -> String {
     }
 }
 
-/// Suggests `--X-add` for the unknown flag `--X`. clap selects `--X-rm`, because the shorter name is more similar.
+/// Suggests `--X-add` for the unknown flag `--X`. clap selects `--X-rm`, because the shorter name
+/// is more similar.
 fn prefer_add_flag(error: &clap::Error, message: String) -> String {
     match error.get(ContextKind::InvalidArg) {
         Some(ContextValue::String(flag)) if error.get(ContextKind::SuggestedArg).is_some() => {

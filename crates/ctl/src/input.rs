@@ -19,7 +19,8 @@ const MAX_INPUT_SIZE: u64 = 8 << 20;
 /// Path prefixes that refer to this process's open file descriptors.
 const FD_PREFIXES: [&str; 3] = ["/dev/fd/", "/proc/self/fd/", "/dev/stdin"];
 
-/// Returns whether the path is a stream, such as a process substitution (`<(command)`) or a named pipe.
+/// Returns whether the path is a stream, such as a process substitution (`<(command)`) or a named
+/// pipe.
 pub fn is_stream(path: &str) -> bool {
     FD_PREFIXES.iter().any(|prefix| path.starts_with(prefix))
         || std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
@@ -51,7 +52,8 @@ pub async fn read_secret(file: Option<&str>) -> Result<String> {
     }
 }
 
-/// Reads a file, pipe or device to EOF. Any file type is allowed, because the user specified the path.
+/// Reads a file, pipe or device to EOF. Any file type is allowed, because the user specified the
+/// path.
 pub fn read_file(path: &str) -> Result<Vec<u8>> {
     std::fs::File::open(path)
         .and_then(read_limited)
@@ -74,7 +76,8 @@ fn read_limited(input: impl Read) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Prompts for confirmation and returns whether the user entered `y` or `yes`. Fails if stdin is at EOF.
+/// Prompts for confirmation and returns whether the user entered `y` or `yes`. Fails if stdin is at
+/// EOF.
 pub async fn confirm(warning: &str) -> Result<bool> {
     confirm_with_hint(warning, "--force").await
 }

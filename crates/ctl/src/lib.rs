@@ -1,4 +1,5 @@
-//! `swarmctl`, the cluster command-line client. Converts flags to API requests and prints responses as tables or JSON.
+//! `swarmctl`, the cluster command-line client. Converts flags to API requests and prints responses
+//! as tables or JSON.
 //!
 //! `commands` has a module for each noun, with one file per command. Commands parse arguments with
 //! `input`, call the SDK through `client`, and print with `view` and `output`. All decisions are

@@ -1,6 +1,7 @@
 //! Entry point of `swarmctl`.
 //!
-//! Commands are implemented in the library. This file only sets up the runtime and handles standard streams and exit codes.
+//! Commands are implemented in the library. This file only sets up the runtime and handles standard
+//! streams and exit codes.
 #![forbid(unsafe_code)]
 
 use std::ffi::OsString;

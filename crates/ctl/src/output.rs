@@ -1,7 +1,8 @@
 //! Output helpers. Results are written to stdout and diagnostics to stderr.
 //!
-//! Names, messages and labels originate from images, nodes and other users, so human-readable output escapes control
-//! characters that a terminal would interpret. Output in an explicitly requested format is written verbatim.
+//! Names, messages and labels originate from images, nodes and other users, so human-readable
+//! output escapes control characters that a terminal would interpret. Output in an explicitly
+//! requested format is written verbatim.
 
 pub mod format;
 pub mod json_progress;
@@ -39,7 +40,8 @@ pub fn write_bytes(text: &[u8]) -> io::Result<()> {
     out.flush()
 }
 
-/// Prints a message to stderr. Write errors are ignored because the message is not part of the result.
+/// Prints a message to stderr. Write errors are ignored because the message is not part of the
+/// result.
 pub fn diagnostic(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", escape_control(&text.to_string()));
 }
@@ -54,7 +56,8 @@ pub fn ellipsize(text: &str, max_chars: usize) -> String {
     format!("{kept}…")
 }
 
-/// Returns whether to use color: the stream is a terminal and `NO_COLOR` is unset or empty (<https://no-color.org>).
+/// Returns whether to use color: the stream is a terminal and `NO_COLOR` is unset or empty
+/// (<https://no-color.org>).
 pub fn supports_color(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }

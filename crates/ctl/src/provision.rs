@@ -16,8 +16,8 @@ use crate::output;
 // The `--package` option.
 #[derive(Args, Debug, Default)]
 pub struct PackageFlags {
-    /// Package to install (deb, rpm or tar), or a release directory from which one is selected for each host (default:
-    /// the binaries or packages next to swarmctl)
+    /// Package to install (deb, rpm or tar), or a release directory from which one is selected for
+    /// each host (default: the binaries or packages next to swarmctl)
     #[arg(long, value_name = "FILE|DIR")]
     pub package: Option<PathBuf>,
 }
@@ -42,7 +42,8 @@ pub async fn revert(host: Host, error: Error) -> Error {
     anyhow!("{error:#} ({outcome})")
 }
 
-/// Returns a token that the first Ctrl-C cancels, so that the command can clean up. The second one exits immediately.
+/// Returns a token that the first Ctrl-C cancels, so that the command can clean up. The second one
+/// exits immediately.
 pub fn cancel_on_interrupt() -> CancellationToken {
     let cancel = CancellationToken::new();
     let trigger = cancel.clone();

@@ -1,5 +1,5 @@
-//! Registry authentication: the `login` and `logout` commands, credential lookup for images, and name resolution for the
-//! cluster registry.
+//! Registry authentication: the `login` and `logout` commands, credential lookup for images, and
+//! name resolution for the cluster registry.
 
 pub mod cluster;
 mod credentials;
@@ -30,7 +30,8 @@ pub async fn auth_for(image: &str) -> Result<Option<RegistryAuth>> {
     spawn_blocking(move || CredentialStore::open()?.get(&registry)).await?
 }
 
-/// Returns the credentials for the first image of `spec` that has any. A service stores the credentials of one registry.
+/// Returns the credentials for the first image of `spec` that has any. A service stores the
+/// credentials of one registry.
 pub async fn auth_for_service(spec: &swarm_api::ServiceSpec) -> Result<Option<RegistryAuth>> {
     let images: Vec<&str> =
         spec.container().into_iter().flat_map(|container| container.images()).collect();
@@ -42,7 +43,8 @@ pub async fn auth_for_service(spec: &swarm_api::ServiceSpec) -> Result<Option<Re
     Ok(None)
 }
 
-/// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be public.
+/// Like [`auth_for`], but only warns if the credentials cannot be read, because the image may be
+/// public.
 pub async fn try_auth_for(image: &str) -> Option<RegistryAuth> {
     // An invalid reference is reported by the request that uses it.
     ImageRef::parse(image).ok()?;

@@ -1,4 +1,5 @@
-//! Output that several commands share and that depends on cluster objects, such as task tables and rollout progress.
+//! Output that several commands share and that depends on cluster objects, such as task tables and
+//! rollout progress.
 
 pub mod canary;
 pub mod dry_run;

@@ -1,5 +1,6 @@
-//! Benchmarks single-core resolver throughput, with `dnsperf` generating load on a second core. Also benchmarks NSD if
-//! it is installed. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`.
+//! Benchmarks single-core resolver throughput, with `dnsperf` generating load on a second core.
+//! Also benchmarks NSD if it is installed. Prints one tab-separated line per metric (name, unit,
+//! values) for `cargo xtask bench net`.
 
 #[path = "peer/nsd.rs"]
 mod nsd;
@@ -114,8 +115,8 @@ fn print_metric(name: &str, unit: &str, digits: usize, values: &[f64]) {
     println!("{name}\t{unit}\t{}", values.join(","));
 }
 
-/// Runs `dnsperf` and returns the queries per second and the CPU time consumed by this process. Fails if any query is
-/// lost or returns an error.
+/// Runs `dnsperf` and returns the queries per second and the CPU time consumed by this process.
+/// Fails if any query is lost or returns an error.
 fn run_dnsperf(server: SocketAddr, query_file: &Path) -> BenchResult<(f64, Duration)> {
     let (address, port) = (server.ip().to_string(), server.port().to_string());
     let mut command = Command::new("dnsperf");

@@ -1,8 +1,9 @@
-//! Cache for upstream DNS responses. Entries expire according to their TTL (RFC 1035 §3.2.1; RFC 2308 for negative
-//! responses) and are shared by all containers on the node that use the same upstream servers.
+//! Cache for upstream DNS responses. Entries expire according to their TTL (RFC 1035 §3.2.1; RFC
+//! 2308 for negative responses) and are shared by all containers on the node that use the same
+//! upstream servers.
 //!
-//! Responses are stored in wire format, so records of any type are returned unchanged except for the TTL. The caller
-//! provides the current time.
+//! Responses are stored in wire format, so records of any type are returned unchanged except for
+//! the TTL. The caller provides the current time.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -16,16 +17,16 @@ use parking_lot::Mutex;
 use crate::handler::Transport;
 use crate::message::{HEADER_BYTES, ID_BYTES, RecordFields, TRUNCATED_BIT, question, records};
 
-/// Maximum number of entries. Limits memory usage to a few megabytes; the containers on a node rarely query more than a
-/// thousand names.
+/// Maximum number of entries. Limits memory usage to a few megabytes; the containers on a node
+/// rarely query more than a thousand names.
 const MAX_ENTRIES: usize = 4096;
 /// Maximum size of a cached response in bytes. Larger responses are rare.
 const MAX_REPLY_SIZE: usize = 4096;
 /// Maximum lifetime of an entry, regardless of its TTL.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
-/// Cache key. The query is stored without its ID and with a lowercased name. All other bytes are significant because
-/// they may affect the response.
+/// Cache key. The query is stored without its ID and with a lowercased name. All other bytes are
+/// significant because they may affect the response.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Key {
     upstreams: Arc<[SocketAddr]>,
@@ -74,7 +75,8 @@ impl Cache {
             reply[offset..offset + 4].copy_from_slice(&remaining.to_be_bytes());
         }
 
-        // Copy the ID and the question from the current query. Some clients verify that the case of the name is preserved.
+        // Copy the ID and the question from the current query. Some clients verify that the case of
+        // the name is preserved.
         reply[..ID_BYTES].copy_from_slice(&query[..ID_BYTES]);
         let question_bytes = question(query)?;
         reply[HEADER_BYTES..HEADER_BYTES + question_bytes.len()].copy_from_slice(question_bytes);
@@ -108,8 +110,8 @@ impl Cache {
 }
 
 impl Table {
-    /// Inserts or replaces an entry. After inserting a new key, evicts the oldest entries while they are expired or the
-    /// table is too large.
+    /// Inserts or replaces an entry. After inserting a new key, evicts the oldest entries while
+    /// they are expired or the table is too large.
     fn insert(&mut self, key: Key, entry: Entry, now: Instant) {
         if self.entries.insert(key.clone(), entry).is_some() {
             return;
@@ -144,7 +146,8 @@ fn read_u32(message: &[u8], offset: usize) -> Option<u32> {
     Some(u32::from_be_bytes(message.get(offset..offset + 4)?.try_into().ok()?))
 }
 
-/// Returns the offsets of the TTL fields and the cache lifetime of a response, or `None` if it is not cacheable.
+/// Returns the offsets of the TTL fields and the cache lifetime of a response, or `None` if it is
+/// not cacheable.
 fn cache_lifetime(reply: &[u8]) -> Option<(Vec<usize>, Duration)> {
     let code = reply.get(3)? & 0x0f;
     let is_cacheable = code == ResponseCode::NoError.low() || code == ResponseCode::NXDomain.low();

@@ -1,4 +1,5 @@
-//! Zones on this node, keyed by network ID. Reads are lock-free because updates replace the entire table.
+//! Zones on this node, keyed by network ID. Reads are lock-free because updates replace the entire
+//! table.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -50,8 +51,8 @@ impl Catalog {
         network_ids.iter().filter_map(|id| Some(table.get(id)?.zone.clone())).collect()
     }
 
-    /// Returns the zones visible to a container in `stack`, in lookup order: stack-scoped zones, network zones, then
-    /// fallback zones.
+    /// Returns the zones visible to a container in `stack`, in lookup order: stack-scoped zones,
+    /// network zones, then fallback zones.
     pub fn visible_zones(&self, stack: &str, network_ids: &[String]) -> Vec<Arc<Zone>> {
         let table = self.table.load();
         let entries = network_ids.iter().filter_map(|id| table.get(id));

@@ -1,5 +1,6 @@
-//! Forwards queries to upstream servers in order, using the same transport as the client. Servers that do not respond
-//! over UDP are retried over TCP. Only the message ID is rewritten, so all record types and extensions are supported.
+//! Forwards queries to upstream servers in order, using the same transport as the client. Servers
+//! that do not respond over UDP are retried over TCP. Only the message ID is rewritten, so all
+//! record types and extensions are supported.
 //!
 //! Upstream sockets are opened in the host's network namespace, not the container's.
 
@@ -28,8 +29,9 @@ const MAX_UPSTREAMS: usize = 3;
 /// Maximum datagram size in bytes.
 const MAX_DATAGRAM: usize = 65_535;
 
-/// Forwards a query and returns the first successful response. Falls back to the last error response, or to `SERVFAIL`
-/// if no server responded. Returns `None` if the query header is incomplete.
+/// Forwards a query and returns the first successful response. Falls back to the last error
+/// response, or to `SERVFAIL` if no server responded. Returns `None` if the query header is
+/// incomplete.
 pub async fn forward(
     query: &[u8],
     transport: Transport,
@@ -174,7 +176,8 @@ fn with_id(message: &[u8], id: u16) -> Vec<u8> {
     message
 }
 
-/// Returns whether `reply` matches the ID and question of `query`. Error responses may omit the question.
+/// Returns whether `reply` matches the ID and question of `query`. Error responses may omit the
+/// question.
 fn is_reply_to(reply: &[u8], query: &[u8]) -> bool {
     if reply.len() < HEADER_BYTES
         || reply[2] & RESPONSE_BIT == 0

@@ -1,5 +1,5 @@
-//! Decodes DNS queries and encodes responses from the local zones. Performs no I/O; the caller provides the random
-//! number generator.
+//! Decodes DNS queries and encodes responses from the local zones. Performs no I/O; the caller
+//! provides the random number generator.
 
 mod fast_path;
 
@@ -17,7 +17,8 @@ use crate::lookup::{LookupResult, SrvTarget, lookup};
 use crate::message::{HEADER_BYTES, RESPONSE_BIT, TRUNCATED_BIT};
 use crate::zone::{TTL_SECONDS, Zone};
 
-/// Maximum UDP response size in bytes, even if the client advertises a larger size. Avoids IP fragmentation on any network.
+/// Maximum UDP response size in bytes, even if the client advertises a larger size. Avoids IP
+/// fragmentation on any network.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 
 /// Transport protocol of a query. Determines the maximum response size.
@@ -42,8 +43,8 @@ pub enum Decision {
 
 /// Resolves a query against the local zones.
 ///
-/// `ndots` is the container's resolver option. If it is nonzero, unknown single-label names return `NXDOMAIN` instead of
-/// being forwarded, so that the client falls back to its search domains.
+/// `ndots` is the container's resolver option. If it is nonzero, unknown single-label names return
+/// `NXDOMAIN` instead of being forwarded, so that the client falls back to its search domains.
 pub fn handle_query(
     query: &[u8],
     transport: Transport,
@@ -82,8 +83,8 @@ fn handle_query_slow(
     encode_response(&request, resolved, max_bytes).map_or(Decision::Drop, Decision::Reply)
 }
 
-/// Builds a response that contains only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). Returns `None` if the query
-/// header is incomplete.
+/// Builds a response that contains only an error code (`SERVFAIL`, `REFUSED`, `FORMERR`). Returns
+/// `None` if the query header is incomplete.
 pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     if let Ok(request) = Message::from_bytes(query) {
         return encode_response(&request, code.into(), u16::MAX);
@@ -100,8 +101,8 @@ pub fn error_response(query: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     reply.to_vec().ok()
 }
 
-/// Replaces a response that exceeds the client's size limit with an empty response that has the TC bit set, so that the
-/// client retries over TCP.
+/// Replaces a response that exceeds the client's size limit with an empty response that has the TC
+/// bit set, so that the client retries over TCP.
 pub(crate) fn truncate_to_client_limit(
     reply: Vec<u8>,
     query: &[u8],
@@ -181,7 +182,8 @@ fn is_single_label_address_query(question: &Query) -> bool {
         && matches!(question.query_type(), RecordType::A | RecordType::AAAA)
 }
 
-/// Randomizes the record order to spread load across tasks, because most clients use the first address.
+/// Randomizes the record order to spread load across tasks, because most clients use the first
+/// address.
 fn shuffle<T>(list: &mut [T], rng: &mut impl Rng) {
     match list {
         [] | [_] => {}
@@ -202,7 +204,8 @@ fn address_record(name: &Name, address: IpAddr) -> Record {
     Record::from_rdata(name.clone(), TTL_SECONDS, data)
 }
 
-/// Parses a fully qualified name. Returns `None` if the task or network name is not a valid domain name.
+/// Parses a fully qualified name. Returns `None` if the task or network name is not a valid domain
+/// name.
 fn parse_fqdn(text: &str) -> Option<Name> {
     let mut name = Name::from_ascii(text).ok()?;
     name.set_fqdn(true);
@@ -214,8 +217,8 @@ fn ptr_records(question: &Query, target: &str) -> Vec<Record> {
     vec![Record::from_rdata(question.name().clone(), TTL_SECONDS, RData::PTR(PTR(target)))]
 }
 
-/// Builds SRV records with equal priority and weight. Target addresses are included in the additional section to avoid a
-/// second query.
+/// Builds SRV records with equal priority and weight. Target addresses are included in the
+/// additional section to avoid a second query.
 fn srv_records(question: &Query, mut targets: Vec<SrvTarget>, rng: &mut impl Rng) -> Resolution {
     shuffle(&mut targets, rng);
 

@@ -1,5 +1,5 @@
-//! Tracks the host's resolv.conf(5), which can change at any time, for example when the network is configured after the
-//! daemon has started.
+//! Tracks the host's resolv.conf(5), which can change at any time, for example when the network is
+//! configured after the daemon has started.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,7 +21,8 @@ pub struct HostResolvConf {
 }
 
 impl HostResolvConf {
-    /// Loads the configuration from `path`. The file does not need to exist. `overrides` replace its settings.
+    /// Loads the configuration from `path`. The file does not need to exist. `overrides` replace
+    /// its settings.
     pub async fn open(path: PathBuf, overrides: DnsOverrides) -> Self {
         let host = Self { path, overrides, current: watch::Sender::default() };
         host.refresh().await;
@@ -43,7 +44,8 @@ impl HostResolvConf {
         self.current.send_replace(conf);
     }
 
-    /// Returns `None` if the file is currently unreadable, in which case the previous configuration is retained.
+    /// Returns `None` if the file is currently unreadable, in which case the previous configuration
+    /// is retained.
     async fn read(&self) -> Option<ResolvConf> {
         match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => Some(ResolvConf::parse(&text)),

@@ -1,9 +1,10 @@
-//! Embedded DNS server, available to containers at 127.0.0.11. Resolves names on the container's networks from memory
-//! and forwards all other queries upstream. The server runs as a separate process (`swarmd-dns`) so that it survives
-//! daemon restarts. The agent starts the process, opens sockets in each container's network namespace, and passes them
-//! to the process.
+//! Embedded DNS server, available to containers at 127.0.0.11. Resolves names on the container's
+//! networks from memory and forwards all other queries upstream. The server runs as a separate
+//! process (`swarmd-dns`) so that it survives daemon restarts. The agent starts the process, opens
+//! sockets in each container's network namespace, and passes them to the process.
 //!
-//! The agent also provides the DNS records: it builds a [`Zone`] for each network and sends it to the process.
+//! The agent also provides the DNS records: it builds a [`Zone`] for each network and sends it to
+//! the process.
 //!
 //! - [`zone`]: DNS records for a single network.
 //! - [`catalog`]: all zones on this node.

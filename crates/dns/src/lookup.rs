@@ -16,8 +16,8 @@ pub enum LookupResult {
     Ptr(String),
     /// One or more SRV targets.
     Srv(Vec<SrvTarget>),
-    /// The name exists but has no records of the requested type. These queries are not forwarded; otherwise every AAAA
-    /// query for an IPv4-only service would be sent upstream.
+    /// The name exists but has no records of the requested type. These queries are not forwarded;
+    /// otherwise every AAAA query for an IPv4-only service would be sent upstream.
     NoData,
     /// The name is within the cluster's namespace but does not exist. The query is not forwarded.
     NxDomain,
@@ -38,8 +38,9 @@ pub struct SrvTarget {
 
 /// Looks up `name`, ignoring case and any trailing dot.
 ///
-/// The full name is first looked up in all zones. Because both service and network names may contain dots, `a.b.c` is
-/// then tried as `a.b` in network `c` and as `a` in network `b.c`. SRV queries use the form `_port._protocol.<name>`.
+/// The full name is first looked up in all zones. Because both service and network names may
+/// contain dots, `a.b.c` is then tried as `a.b` in network `c` and as `a` in network `b.c`. SRV
+/// queries use the form `_port._protocol.<name>`.
 pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     if kind == RecordType::PTR {
@@ -55,11 +56,13 @@ pub fn lookup(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
     if matching.is_empty() { LookupResult::NoData } else { LookupResult::Addresses(matching) }
 }
 
-/// Returns the addresses of a service or task. If there is none, returns the addresses of the attached container with
-/// the highest-priority claim to the name, and otherwise those in a fallback zone.
+/// Returns the addresses of a service or task. If there is none, returns the addresses of the
+/// attached container with the highest-priority claim to the name, and otherwise those in a
+/// fallback zone.
 fn lookup_addresses<'z>(zones: &'z [Arc<Zone>], name: &str) -> Option<&'z [IpAddr]> {
     let entry = find_in_zones(zones, name, Zone::addresses);
-    // A name in a fallback zone is not owned by the service, so it must not shadow an attached container.
+    // A name in a fallback zone is not owned by the service, so it must not shadow an attached
+    // container.
     if let Some((zone, addresses)) = entry
         && !zone.is_fallback()
     {
@@ -84,8 +87,8 @@ fn find_claim<'z>(zone: &'z Zone, name: &str) -> Option<&'z Claim> {
     zone.attached_claim(unqualified)
 }
 
-/// Returns the first zone that contains `name`, together with the result of `get`. If no zone contains the full name,
-/// tries it as `<name>.<network>`.
+/// Returns the first zone that contains `name`, together with the result of `get`. If no zone
+/// contains the full name, tries it as `<name>.<network>`.
 fn find_in_zones<'z, T: ?Sized>(
     zones: &'z [Arc<Zone>],
     name: &str,
@@ -126,8 +129,8 @@ fn lookup_srv(zones: &[Arc<Zone>], name: &str, kind: RecordType) -> LookupResult
         return LookupResult::Srv(targets.collect());
     }
 
-    // If the service exists but the port does not, return `NXDOMAIN` without forwarding, because upstream servers cannot
-    // resolve the name either.
+    // If the service exists but the port does not, return `NXDOMAIN` without forwarding, because
+    // upstream servers cannot resolve the name either.
     let service = name.splitn(3, '.').nth(2);
     match service.and_then(|service| lookup_addresses(zones, service)) {
         Some(_) => LookupResult::NxDomain,

@@ -1,4 +1,5 @@
-//! Locates the question and resource records in a wire-format DNS message without decoding it (RFC 1035 §4.1).
+//! Locates the question and resource records in a wire-format DNS message without decoding it (RFC
+//! 1035 §4.1).
 
 /// Size of the message header in bytes.
 pub(crate) const HEADER_BYTES: usize = 12;
@@ -48,7 +49,8 @@ pub(crate) fn question(message: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Returns all resource records, or `None` if the message is malformed or does not contain exactly one question.
+/// Returns all resource records, or `None` if the message is malformed or does not contain exactly
+/// one question.
 pub(crate) fn records(message: &[u8]) -> Option<Vec<RecordFields<'_>>> {
     let question_count = read_u16(message, 4)?;
     if question_count != 1 {

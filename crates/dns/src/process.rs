@@ -1,5 +1,6 @@
-//! The `swarmd-dns` server process. Holds the zones for a node's networks and runs the resolvers and proxies for all of
-//! its containers. The process keeps running while the daemon is down and exits only on request.
+//! The `swarmd-dns` server process. Holds the zones for a node's networks and runs the resolvers
+//! and proxies for all of its containers. The process keeps running while the daemon is down and
+//! exits only on request.
 
 mod listen;
 
@@ -28,8 +29,8 @@ use crate::protocol::{Request, Response, Status, WorkerSpec};
 use crate::resolver::{query_count, serve};
 use crate::zone::{Zone, ZoneChange};
 
-/// Maximum number of worker threads. Each handles about 100,000 queries per second; the remaining CPUs are reserved for
-/// containers.
+/// Maximum number of worker threads. Each handles about 100,000 queries per second; the remaining
+/// CPUs are reserved for containers.
 const MAX_THREADS: usize = 4;
 
 /// Server state shared by all threads.
@@ -102,16 +103,16 @@ pub fn run(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Raises the soft limit on open files to the hard limit. The default is about 1,000, and every container and proxied
-/// connection requires two file descriptors.
+/// Raises the soft limit on open files to the hard limit. The default is about 1,000, and every
+/// container and proxied connection requires two file descriptors.
 fn raise_file_limit() -> io::Result<()> {
     let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?)
 }
 
 impl Process {
-    /// Handles a control request with its attached file descriptors. Returns the response and the file descriptors to
-    /// send with it.
+    /// Handles a control request with its attached file descriptors. Returns the response and the
+    /// file descriptors to send with it.
     pub fn handle_request(
         self: &Arc<Self>,
         request: Request,
@@ -249,10 +250,11 @@ impl Process {
         }
     }
 
-    /// Removes a failed worker and closes the control connections, which prompts the agent to reconnect and open new sockets.
+    /// Removes a failed worker and closes the control connections, which prompts the agent to
+    /// reconnect and open new sockets.
     fn remove_failed_worker(&self, task: &str, abort: &CancellationToken, error: &dyn Error) {
-        // Cancel this worker's token first. If the registered worker's token is then not canceled, it is a replacement
-        // with the same name and must be kept.
+        // Cancel this worker's token first. If the registered worker's token is then not canceled,
+        // it is a replacement with the same name and must be kept.
         abort.cancel();
         let mut workers = self.workers.lock();
         if !workers.get(task).is_some_and(|worker| worker.abort_token.is_cancelled()) {

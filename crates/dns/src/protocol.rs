@@ -1,10 +1,12 @@
 //! JSON control protocol between the agent and the DNS server.
 //!
-//! During an upgrade, the new daemon migrates containers from the old server process using [`Request::Status`],
-//! [`Request::Sockets`], [`Request::StopWorker`] and [`Request::Stop`]. These requests and their responses must remain
-//! backward compatible: fields may only be added, and must have a default.
+//! During an upgrade, the new daemon migrates containers from the old server process using
+//! [`Request::Status`], [`Request::Sockets`], [`Request::StopWorker`] and [`Request::Stop`]. These
+//! requests and their responses must remain backward compatible: fields may only be added, and must
+//! have a default.
 //!
-//! The server closes all control connections when a container's sockets fail. The agent then reconnects and requests the status.
+//! The server closes all control connections when a container's sockets fail. The agent then
+//! reconnects and requests the status.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,8 @@ pub enum Request {
     Change { network: String, base_version: u64, version: u64, change: ZoneChange },
     /// Removes the zone for a network.
     Remove { network: String },
-    /// Starts or replaces a worker for a container. Requires two attached file descriptors; see [`WorkerSpec`].
+    /// Starts or replaces a worker for a container. Requires two attached file descriptors; see
+    /// [`WorkerSpec`].
     Serve { task: String, spec: WorkerSpec },
     /// Returns duplicates of a worker's file descriptors. The worker keeps running.
     Sockets { task: String },
@@ -76,6 +79,7 @@ pub struct Status {
 pub enum WorkerSpec {
     /// DNS resolver. The file descriptors are a UDP socket and a TCP listener.
     Resolver(Scope),
-    /// Proxy for a published port. The file descriptors are a TCP listener and the container's network namespace.
+    /// Proxy for a published port. The file descriptors are a TCP listener and the container's
+    /// network namespace.
     Relay(Relay),
 }

@@ -1,4 +1,5 @@
-//! Parses the host's resolv.conf(5) and generates resolv.conf files for containers. Performs no I/O.
+//! Parses the host's resolv.conf(5) and generates resolv.conf files for containers. Performs no
+//! I/O.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,8 +9,8 @@ use serde::{Deserialize, Serialize};
 /// Address of the embedded resolver inside each container.
 const RESOLVER_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 const PORT: u16 = 53;
-/// Option that sets the minimum number of dots for a name to be tried as absolute before the search domains. Containers
-/// default to 0, matching Docker, because cluster names are short.
+/// Option that sets the minimum number of dots for a name to be tried as absolute before the search
+/// domains. Containers default to 0, matching Docker, because cluster names are short.
 const NDOTS_PREFIX: &str = "ndots:";
 
 /// Parsed contents of a resolv.conf file.
@@ -37,8 +38,8 @@ pub struct DnsOverrides {
 }
 
 impl ResolvConf {
-    /// Parses a resolv.conf file. Loopback servers are included because queries are forwarded from the host. The last
-    /// `search` or `domain` line takes precedence.
+    /// Parses a resolv.conf file. Loopback servers are included because queries are forwarded from
+    /// the host. The last `search` or `domain` line takes precedence.
     pub fn parse(text: &str) -> Self {
         let mut conf = Self::default();
         for line in text.lines() {
@@ -57,7 +58,8 @@ impl ResolvConf {
         conf
     }
 
-    /// Returns the configuration for a container with its own network namespace, which uses the embedded resolver.
+    /// Returns the configuration for a container with its own network namespace, which uses the
+    /// embedded resolver.
     pub fn for_container(&self, overrides: &DnsOverrides) -> Self {
         let mut conf = Self { servers: vec![RESOLVER_IP], ..self.for_host_network(overrides) };
         if !conf.options.iter().any(|option| option.starts_with(NDOTS_PREFIX)) {
@@ -66,7 +68,8 @@ impl ResolvConf {
         conf
     }
 
-    /// Returns the configuration for a container on the host network: the host configuration with `overrides` applied.
+    /// Returns the configuration for a container on the host network: the host configuration with
+    /// `overrides` applied.
     pub fn for_host_network(&self, overrides: &DnsOverrides) -> Self {
         let servers: Vec<IpAddr> =
             overrides.nameservers.iter().filter_map(|server| server.parse().ok()).collect();

@@ -1,5 +1,5 @@
-//! Per-container resolver, listening on 127.0.0.11:53 in the container's network namespace. Queries for cluster names
-//! are handled inline; all other queries are forwarded in separate tasks.
+//! Per-container resolver, listening on 127.0.0.11:53 in the container's network namespace. Queries
+//! for cluster names are handled inline; all other queries are forwarded in separate tasks.
 
 mod batch;
 
@@ -22,11 +22,13 @@ use crate::catalog::Catalog;
 use crate::forward::{forward, read_message, write_message};
 use crate::handler::{Decision, Transport, error_response, handle_query};
 
-/// Maximum number of concurrent forwarded queries per container, which bounds sockets and memory (64 KiB per query).
-/// Excess queries receive `REFUSED`, so clients try their next server instead of treating the name as nonexistent.
+/// Maximum number of concurrent forwarded queries per container, which bounds sockets and memory
+/// (64 KiB per query). Excess queries receive `REFUSED`, so clients try their next server instead
+/// of treating the name as nonexistent.
 const MAX_FORWARDS: usize = 128;
 
-/// Maximum number of TCP connections per container. Additional connections wait in the listen backlog.
+/// Maximum number of TCP connections per container. Additional connections wait in the listen
+/// backlog.
 const MAX_CONNECTIONS: usize = 32;
 
 /// Read and write timeout for TCP clients.
@@ -35,7 +37,8 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before retrying after an error, such as memory exhaustion.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Maximum number of consecutive socket errors (about two seconds of retries) before the resolver exits.
+/// Maximum number of consecutive socket errors (about two seconds of retries) before the resolver
+/// exits.
 const MAX_CONSECUTIVE_ERRORS: u32 = 100;
 
 /// Total number of queries received by all resolvers in this process.
@@ -46,8 +49,8 @@ pub fn query_count() -> u64 {
     QUERY_COUNT.load(Ordering::Relaxed)
 }
 
-/// Resolver configuration for a container. The daemon and `swarmd-dns` may run different versions, so new fields must
-/// have a default.
+/// Resolver configuration for a container. The daemon and `swarmd-dns` may run different versions,
+/// so new fields must have a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Scope {
@@ -83,8 +86,9 @@ struct Resolver {
     forward_permits: Semaphore,
 }
 
-/// Serves DNS for a container until `stop` is canceled, then waits for in-flight queries, which takes at most a few
-/// seconds. Dropping the future aborts them. Another resolver may use the same sockets concurrently.
+/// Serves DNS for a container until `stop` is canceled, then waits for in-flight queries, which
+/// takes at most a few seconds. Dropping the future aborts them. Another resolver may use the same
+/// sockets concurrently.
 pub async fn serve(
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
@@ -150,8 +154,8 @@ impl Resolver {
         handle_query(query, transport, &zones, self.scope.ndots, &mut rand::rng())
     }
 
-    /// Forwards a query upstream. Converts `NXDOMAIN` to `SERVFAIL` until the zones for all networks are loaded, because
-    /// a recently started daemon may not have sent them yet.
+    /// Forwards a query upstream. Converts `NXDOMAIN` to `SERVFAIL` until the zones for all
+    /// networks are loaded, because a recently started daemon may not have sent them yet.
     async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let reply = self.upstream_reply(query, transport).await?;
         if is_nxdomain(&reply) && !self.catalog.has_all_zones(&self.scope.networks) {
@@ -279,7 +283,8 @@ async fn tcp_loop(
     }
 }
 
-/// Serves queries on a TCP connection until the client disconnects or times out, or the resolver stops.
+/// Serves queries on a TCP connection until the client disconnects or times out, or the resolver
+/// stops.
 async fn serve_connection(
     mut stream: TcpStream,
     resolver: &Resolver,
@@ -306,7 +311,8 @@ async fn serve_connection(
     Ok(())
 }
 
-/// Counts a socket error and waits before the next attempt. Fails after [`MAX_CONSECUTIVE_ERRORS`] errors.
+/// Counts a socket error and waits before the next attempt. Fails after [`MAX_CONSECUTIVE_ERRORS`]
+/// errors.
 async fn backoff_or_fail(
     socket: &'static str,
     errors: &mut u32,

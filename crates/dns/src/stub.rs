@@ -1,5 +1,5 @@
-//! Minimal stub resolver, used to verify that DNS works inside containers. Queries from the calling thread's network
-//! namespace over UDP and retries over TCP if the response is truncated.
+//! Minimal stub resolver, used to verify that DNS works inside containers. Queries from the calling
+//! thread's network namespace over UDP and retries over TCP if the response is truncated.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -15,8 +15,8 @@ pub const RESOLVER_ADDR: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(1
 /// Receive buffer size in bytes, large enough for any UDP response.
 const BUFFER_SIZE: usize = 4096;
 
-/// Resolves `name` to its IPv4 addresses. Returns an empty set if the name does not exist. `timeout` applies to each
-/// network operation.
+/// Resolves `name` to its IPv4 addresses. Returns an empty set if the name does not exist.
+/// `timeout` applies to each network operation.
 pub fn resolve(
     server: SocketAddr,
     name: &str,

@@ -1,5 +1,5 @@
-//! Supervises the `swarmd-dns` process and provides it with the network zones and container sockets. The daemon and the
-//! DNS server can restart independently.
+//! Supervises the `swarmd-dns` process and provides it with the network zones and container
+//! sockets. The daemon and the DNS server can restart independently.
 
 mod process;
 mod state;
@@ -30,14 +30,15 @@ pub struct DnsProcessConfig {
 /// Handle to the DNS server on this node. Clones share the same state.
 #[derive(Clone)]
 pub struct Supervisor {
-    /// Must only be locked on blocking threads, because every update waits for the server to respond.
+    /// Must only be locked on blocking threads, because every update waits for the server to
+    /// respond.
     state: Arc<Mutex<SupervisorState>>,
     process_exited: Arc<Notify>,
 }
 
 impl Supervisor {
-    /// Reattaches to the server started by a previous daemon. If that fails, the server is stopped and the containers
-    /// need new sockets.
+    /// Reattaches to the server started by a previous daemon. If that fails, the server is stopped
+    /// and the containers need new sockets.
     pub async fn open(config: DnsProcessConfig) -> io::Result<Self> {
         let process_exited = Arc::new(Notify::new());
         let notify = process_exited.clone();
@@ -78,13 +79,15 @@ impl Supervisor {
         self.with_state(|state| Ok(state.networks())).await.unwrap_or_default()
     }
 
-    /// Starts a worker for a task's container. Returns `false` if its sockets have not been set yet.
+    /// Starts a worker for a task's container. Returns `false` if its sockets have not been set
+    /// yet.
     pub async fn start_worker(&self, task: &str, spec: WorkerSpec) -> io::Result<bool> {
         let name = worker_name(task, &spec);
         self.with_state(move |state| state.start_worker(name, spec)).await
     }
 
-    /// Updates the configuration of a container's worker. Has no effect if the container no longer exists.
+    /// Updates the configuration of a container's worker. Has no effect if the container no longer
+    /// exists.
     pub async fn update_worker(&self, task: &str, spec: WorkerSpec) -> io::Result<()> {
         let name = worker_name(task, &spec);
         self.with_state(move |state| state.update_worker(&name, spec)).await
@@ -107,7 +110,8 @@ impl Supervisor {
         self.with_state(move |state| state.remove_task(&task)).await
     }
 
-    /// Verifies that the server is running and up to date, and repairs it if necessary. Returns the tasks that need new sockets.
+    /// Verifies that the server is running and up to date, and repairs it if necessary. Returns the
+    /// tasks that need new sockets.
     pub async fn check_health(&self) -> io::Result<HealthCheck> {
         self.with_state(SupervisorState::check_health).await
     }

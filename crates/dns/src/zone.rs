@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 /// TTL of local records in seconds. A short TTL lets clients discover rescheduled tasks quickly.
 pub const TTL_SECONDS: u32 = 5;
 
-/// Pseudo stack name for fallback records, which any container can resolve if none of its networks has another record
-/// with that name. Not a valid stack name.
+/// Pseudo stack name for fallback records, which any container can resolve if none of its networks
+/// has another record with that name. Not a valid stack name.
 pub const FALLBACK_STACK: &str = "*";
 
-/// Address, PTR and SRV records for a single network. Cloning is cheap because the contents are shared.
+/// Address, PTR and SRV records for a single network. Cloning is cheap because the contents are
+/// shared.
 ///
 /// All names are lowercase and have no trailing dot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +50,9 @@ pub struct ZoneChange {
 /// Updated entries. A value of `None` removes the entry.
 type Entries<K, V> = Vec<(K, Option<V>)>;
 
-/// A name claimed by standalone containers attached to a cluster network. The name is chosen by a node rather than by
-/// the managers, so it resolves only if no service or task on any of the client's networks uses it.
+/// A name claimed by standalone containers attached to a cluster network. The name is chosen by a
+/// node rather than by the managers, so it resolves only if no service or task on any of the
+/// client's networks uses it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// Priority if the name is claimed on multiple networks. The lowest rank takes precedence.
@@ -82,7 +84,8 @@ impl Zone {
         }
     }
 
-    /// Adds a name with no addresses, so that queries for it are not forwarded. Used for services with no ready tasks.
+    /// Adds a name with no addresses, so that queries for it are not forwarded. Used for services
+    /// with no ready tasks.
     pub fn reserve_name(&mut self, name: &str) {
         self.names.entry(normalize_name(name)).or_default();
     }
@@ -124,7 +127,8 @@ impl Zone {
         }
     }
 
-    /// Returns the stack-scoped zones by stack name. Different stacks on the same network may use the same names.
+    /// Returns the stack-scoped zones by stack name. Different stacks on the same network may use
+    /// the same names.
     pub fn stacks(&self) -> impl Iterator<Item = (&String, &Zone)> {
         self.stacks.iter()
     }

@@ -1,5 +1,5 @@
-//! Measures the memory overhead of the Docker API in an idle daemon. Prints a tab-separated line (name, unit, value) for
-//! `cargo xtask bench api`. Requires root to open the engine.
+//! Measures the memory overhead of the Docker API in an idle daemon. Prints a tab-separated line
+//! (name, unit, value) for `cargo xtask bench api`. Requires root to open the engine.
 #![allow(clippy::expect_used, reason = "benchmarks abort on failure")]
 
 use std::convert::Infallible;

@@ -1,4 +1,5 @@
-//! Access levels of the Docker API's connections. Read-only access allows only the routes declared for viewers.
+//! Access levels of the Docker API's connections. Read-only access allows only the routes declared
+//! for viewers.
 
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ pub struct Routers {
 }
 
 impl Routers {
-    /// Selects the router for a connection. `access` is an upper bound on the permissions of `user`.
+    /// Selects the router for a connection. `access` is an upper bound on the permissions of
+    /// `user`.
     pub fn select(self, access: Access, user: Option<User>) -> Router {
         let is_viewer = user.as_ref().is_some_and(|user| user.client.role() == ClientRole::Viewer);
         let is_read_only = access == Access::ReadOnly || is_viewer;

@@ -1,4 +1,5 @@
-//! State shared by all route handlers: cluster client, local engine, event history and system information.
+//! State shared by all route handlers: cluster client, local engine, event history and system
+//! information.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,7 +81,8 @@ pub struct SystemInfo {
     pub collect_support: SupportCollector,
     /// Finds the volumes and images that services refer to.
     pub references: ClusterReferences,
-    /// Records an audit event for an engine operation. An empty user indicates an unauthenticated local socket client.
+    /// Records an audit event for an engine operation. An empty user indicates an unauthenticated
+    /// local socket client.
     pub record_audit: Box<dyn Fn(AuditEvent) + Send + Sync>,
 }
 
@@ -117,8 +119,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// Creates the API state. Swarm requests use `client`, and streams are closed when `shutdown` is canceled. Must be
-    /// called within a Tokio runtime, because it starts collecting events.
+    /// Creates the API state. Swarm requests use `client`, and streams are closed when `shutdown`
+    /// is canceled. Must be called within a Tokio runtime, because it starts collecting events.
     pub fn new(
         client: Client,
         engine: Engine,
@@ -170,7 +172,8 @@ impl Api {
         Api { client: client.with_replica_reads(), user: Some(Arc::new(user)), ..self.clone() }
     }
 
-    /// Returns a copy for read-only connections. Its `client` still has full access, so handlers must redact their responses.
+    /// Returns a copy for read-only connections. Its `client` still has full access, so handlers
+    /// must redact their responses.
     pub fn to_read_only(&self) -> Self {
         Api { is_read_only: true, ..self.clone() }
     }
@@ -190,7 +193,8 @@ impl Api {
         self.user.as_deref()
     }
 
-    /// Calls the control API, retrying across leader changes. Usually invoked as `ask!(api, get_service, request)?`.
+    /// Calls the control API, retrying across leader changes. Usually invoked as
+    /// `ask!(api, get_service, request)?`.
     pub async fn call<T, F, Fut>(&self, method: &str, attempt: F) -> Result<T>
     where
         F: Fn(Control) -> Fut,
@@ -204,8 +208,8 @@ impl Api {
         self.started_at
     }
 
-    /// Returns the client for the daemon's other gRPC services (node, images, logs, watch). Convert its errors
-    /// with [`Api::convert_status`].
+    /// Returns the client for the daemon's other gRPC services (node, images, logs, watch). Convert
+    /// its errors with [`Api::convert_status`].
     pub fn client(&self) -> &Client {
         &self.client
     }
@@ -240,7 +244,8 @@ impl Api {
         &self.buildkit
     }
 
-    /// Emits the daemon's `reload` event, whose attributes are the reloadable settings in Docker's format.
+    /// Emits the daemon's `reload` event, whose attributes are the reloadable settings in Docker's
+    /// format.
     pub fn emit_reload_event(&self) {
         let event = Event::for_reload(
             &self.system_info.id,
@@ -289,7 +294,8 @@ impl Api {
         &self.shutdown
     }
 
-    /// Creates a streaming response body that closes when `chunks` is exhausted or the daemon shuts down.
+    /// Creates a streaming response body that closes when `chunks` is exhausted or the daemon shuts
+    /// down.
     pub fn stream_body<S>(&self, chunks: S) -> Body
     where
         S: Stream<Item = Bytes> + Send + 'static,

@@ -1,7 +1,8 @@
 //! Audits Docker API requests. The route table declares each route's audit action.
 //!
-//! A request is recorded once, by the node that serves it, for local and remote users alike. A request that only calls a gRPC
-//! service is recorded by that service. Command lines and bodies are never recorded, because they may contain passwords.
+//! A request is recorded once, by the node that serves it, for local and remote users alike. A
+//! request that only calls a gRPC service is recorded by that service. Command lines and bodies are
+//! never recorded, because they may contain passwords.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -64,7 +65,8 @@ impl<S: Sync> FromRequestParts<S> for AuditHandle {
     }
 }
 
-/// Response extension with the final status of an operation that continues in the response body. Only the first value is stored.
+/// Response extension with the final status of an operation that continues in the response body.
+/// Only the first value is stored.
 #[derive(Debug, Clone, Default)]
 pub struct StreamStatus(Arc<OnceLock<StatusCode>>);
 
@@ -101,7 +103,8 @@ impl Drop for PendingEvent {
     }
 }
 
-/// Calls `handler` with an authorized request, and records the request if its route is audited here.
+/// Calls `handler` with an authorized request, and records the request if its route is audited
+/// here.
 pub async fn record_request<F: Future<Output = Response>>(
     api: &Api,
     matched: &Match,
@@ -158,7 +161,8 @@ pub fn buildkit_auditor(api: Api) -> Auditor {
     })
 }
 
-/// Builds the audit event for a request, without an outcome. Returns `None` if the request is not audited.
+/// Builds the audit event for a request, without an outcome. Returns `None` if the request is not
+/// audited.
 fn event_for_request(
     api: &Api,
     user: Option<&User>,
@@ -180,7 +184,8 @@ fn event_for_request(
     Some(new_event(user, action, object.trim_end().to_owned()))
 }
 
-/// Returns the object's kind and name. IDs are resolved before the handler runs, because it may remove or rename the object.
+/// Returns the object's kind and name. IDs are resolved before the handler runs, because it may
+/// remove or rename the object.
 fn object_name(api: &Api, object: ObjectSource, name: &str, query: &Query) -> String {
     match object {
         ObjectSource::Path(kind) => format!("{kind} {name}"),
@@ -215,7 +220,8 @@ fn new_image_object(name: &str, query: &Query) -> String {
     if source.is_empty() { image } else { format!("{} from {source}", image.trim_end()) }
 }
 
-/// Creates an event with the current time. The managers fill in the node and, for the node's root user, the user name.
+/// Creates an event with the current time. The managers fill in the node and, for the node's root
+/// user, the user name.
 fn new_event(user: Option<&User>, action: &str, object: String) -> AuditEvent {
     let addr =
         user.and_then(|user| user.remote_addr).map(|addr| addr.ip().to_canonical().to_string());

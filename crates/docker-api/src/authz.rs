@@ -1,5 +1,6 @@
-//! Authorization of operator requests to the local engine. Operators may only access containers of services in their own
-//! stacks. Requests for cluster objects are forwarded on the operator's behalf and authorized by the managers.
+//! Authorization of operator requests to the local engine. Operators may only access containers of
+//! services in their own stacks. Requests for cluster objects are forwarded on the operator's
+//! behalf and authorized by the managers.
 
 use std::sync::Arc;
 
@@ -39,8 +40,8 @@ impl Api {
         }
     }
 
-    /// Denies access to a container that belongs to another stack or has host access. Checks the task spec, because the
-    /// service may have changed since the task was created.
+    /// Denies access to a container that belongs to another stack or has host access. Checks the
+    /// task spec, because the service may have changed since the task was created.
     fn check_container_access(&self, user: &User, container: &str) -> Result<()> {
         let task = self.authorized_task(user, container)?;
         let Some(host_access) = task.spec.as_deref().and_then(grant::first_host_access) else {
@@ -76,8 +77,8 @@ pub fn authorize(api: &Api, user: &User, matched: &Match) -> Result<()> {
         Scope::Contents => api.check_container_access(user, &matched.name),
         Scope::ExecInstance => {
             let exec = api.execs().get(&matched.name)?;
-            // An operator can find the ID of an admin's exec instance by inspecting the container, so privileged
-            // commands must be rejected here too.
+            // An operator can find the ID of an admin's exec instance by inspecting the container,
+            // so privileged commands must be rejected here too.
             if exec.config.command.privileged {
                 return Err(user.permission_denied("a privileged command"));
             }

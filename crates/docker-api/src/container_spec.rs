@@ -41,7 +41,8 @@ const ECHOED_CONFIG_KEYS: &[&str] = &[
     "Volumes",
 ];
 
-/// Name under which the built-in runtime is reported. It is Docker's default, so `inspect` output is also valid for Docker.
+/// Name under which the built-in runtime is reported. It is Docker's default, so `inspect` output
+/// is also valid for Docker.
 pub const DEFAULT_RUNTIME: &str = "runc";
 
 /// Shortest duration that a health check setting accepts.
@@ -280,7 +281,8 @@ fn parse_restart_policy(mut policy: Fields) -> Result<RestartPolicy> {
     }
 }
 
-/// Parses a `LogConfig` object. The options are validated once the engine has applied the daemon's defaults.
+/// Parses a `LogConfig` object. The options are validated once the engine has applied the daemon's
+/// defaults.
 fn parse_log_config(mut config: Fields) -> Result<LogConfig> {
     let driver = config.string("Type")?;
     let options = config.string_map("Config")?;

@@ -1,4 +1,5 @@
-//! The request pipeline: matches a request against the route table and applies the route's policies.
+//! The request pipeline: matches a request against the route table and applies the route's
+//! policies.
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -34,7 +35,8 @@ impl Dispatcher {
         Router::new().fallback(dispatch).layer(limit).with_state(self)
     }
 
-    /// Forwards the request to the responsible node, which authorizes and audits it, or serves it locally.
+    /// Forwards the request to the responsible node, which authorizes and audits it, or serves it
+    /// locally.
     async fn serve(self, matched: Match, request: Request) -> Response {
         let is_forwarded = request.extensions().get::<Forwarded>().is_some();
         if !is_forwarded && let Some(node) = self.proxy.target_node(&self.api, &matched).await {
@@ -71,7 +73,8 @@ async fn dispatch(State(dispatcher): State<Dispatcher>, request: Request) -> Res
         return dispatcher.serve(matched, request).await;
     }
 
-    // Run to completion even if the client disconnects, so that containers are not left partially started or stopped.
+    // Run to completion even if the client disconnects, so that containers are not left partially
+    // started or stopped.
     let mutations = dispatcher.mutations.clone();
     match swarm_budget::spawn(mutations.track_future(dispatcher.serve(matched, request))).await {
         Ok(response) => response,
@@ -86,7 +89,8 @@ async fn call_handler(api: Api, matched: Match, mut request: Request) -> Respons
     (route.handler)(request, api).await
 }
 
-/// Reports unimplemented endpoints of Docker's resources as unsupported, and returns 404 for any other path.
+/// Reports unimplemented endpoints of Docker's resources as unsupported, and returns 404 for any
+/// other path.
 fn no_route(matched: &Match) -> Error {
     let resource = matched.path.split('/').nth(1);
     if ROUTES.iter().any(|route| route.pattern.split('/').nth(1) == resource) {

@@ -1,5 +1,6 @@
-//! Drains the bodies of rejected requests. Most clients send the entire body before reading the response. Without
-//! draining, the connection would break and the client would never receive the error.
+//! Drains the bodies of rejected requests. Most clients send the entire body before reading the
+//! response. Without draining, the connection would break and the client would never receive the
+//! error.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

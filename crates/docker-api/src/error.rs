@@ -55,8 +55,8 @@ impl Error {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
-    /// Prefixes a validation error or name conflict from the managers with its gRPC code. Docker's clients match the
-    /// prefix for secrets and configs.
+    /// Prefixes a validation error or name conflict from the managers with its gRPC code. Docker's
+    /// clients match the prefix for secrets and configs.
     pub fn with_rpc_code(self) -> Self {
         let code = match self.status {
             StatusCode::BAD_REQUEST => Code::InvalidArgument,
@@ -140,8 +140,8 @@ impl From<EngineError> for Error {
         };
 
         let message = match error {
-            // Omit the container name, because the container does not exist yet and the user may never have seen its
-            // generated name.
+            // Omit the container name, because the container does not exist yet and the user may
+            // never have seen its generated name.
             EngineError::InvalidSpec { ref message, .. } => message.clone(),
             // Clients match on this message and extract the ID from it.
             EngineError::AlreadyExists { ref name, ref id } => format!(
@@ -241,7 +241,8 @@ impl From<ImageRefError> for Error {
 impl From<ImageError> for Error {
     fn from(error: ImageError) -> Self {
         let status = match error {
-            // Registries report missing images in several ways. Map them all to 404, which makes clients try other sources.
+            // Registries report missing images in several ways. Map them all to 404, which makes
+            // clients try other sources.
             ImageError::NotFound(_)
             | ImageError::NotInRegistry { .. }
             | ImageError::Unauthorized { .. }

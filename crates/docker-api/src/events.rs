@@ -1,5 +1,5 @@
-//! Event bus for cluster and local container events. Events are broadcast to subscribers, and recent events are retained
-//! for replay.
+//! Event bus for cluster and local container events. Events are broadcast to subscribers, and
+//! recent events are retained for replay.
 //!
 //! - [`event`]: the event type and its Docker JSON format.
 //! - [`cluster`]: service, node, network, secret and config events (managers only).

@@ -1,5 +1,5 @@
-//! Exec instances of the Docker API. An instance is created, started at most once, and retained for [`RETENTION`] after
-//! it exits so that clients can retrieve the exit code.
+//! Exec instances of the Docker API. An instance is created, started at most once, and retained for
+//! [`RETENTION`] after it exits so that clients can retrieve the exit code.
 
 use std::collections::HashMap;
 use std::mem;
@@ -19,7 +19,8 @@ use crate::events::{Event, EventBus};
 
 /// Retention period for instances that are not running.
 const RETENTION: Duration = Duration::from_secs(300);
-/// Maximum number of instances, including exited ones. Each running instance uses several file descriptors.
+/// Maximum number of instances, including exited ones. Each running instance uses several file
+/// descriptors.
 const MAX_EXECS: usize = 4096;
 
 /// Maximum total size of the arguments and environment variables of all instances, in bytes.
@@ -32,7 +33,8 @@ const MAX_EVENT_COMMAND_LEN: usize = 4096;
 pub struct ExecConfig {
     /// Container ID.
     pub container: String,
-    /// Start time of the container. An instance cannot be started after the container has stopped or restarted.
+    /// Start time of the container. An instance cannot be started after the container has stopped
+    /// or restarted.
     pub container_started_at: Option<u64>,
     pub command: Command,
     pub has_terminal: bool,
@@ -80,7 +82,8 @@ enum State {
 pub struct Execs(Arc<Mutex<HashMap<String, Arc<Exec>>>>);
 
 impl Execs {
-    /// Creates an exec instance and returns its ID. If `emitter` is set, lifecycle events are emitted to it.
+    /// Creates an exec instance and returns its ID. If `emitter` is set, lifecycle events are
+    /// emitted to it.
     pub fn create(&self, config: ExecConfig, emitter: Option<(EventBus, Event)>) -> Result<String> {
         let mut execs = self.0.lock();
         execs.retain(|_, exec| exec.should_retain());
@@ -191,7 +194,8 @@ impl Exec {
         }
     }
 
-    /// Emits an event. As in Docker, the action includes the command line, except for the exit event.
+    /// Emits an event. As in Docker, the action includes the command line, except for the exit
+    /// event.
     fn emit(&self, action: &str, code: Option<i32>) {
         let Some((events, event)) = &self.emitter else { return };
         let mut event = Event { time_nano: unix_nanos(SystemTime::now()), ..event.clone() };
@@ -207,7 +211,8 @@ impl Exec {
         events.emit(event);
     }
 
-    /// Resizes the instance's terminal, if any. Clients resize right after the start request, so the terminal may not exist yet.
+    /// Resizes the instance's terminal, if any. Clients resize right after the start request, so
+    /// the terminal may not exist yet.
     pub fn resize(&self, size: TerminalSize) -> Result<()> {
         match &*self.state.lock() {
             State::Running(Some(terminal)) => terminal.resize(size),

@@ -27,7 +27,8 @@ pub struct Fields {
     json_path: String,
     /// Values by lowercase field name.
     values: BTreeMap<String, Value>,
-    /// Memory reservation that charges the parsed body to the caller. Only set on the top-level object.
+    /// Memory reservation that charges the parsed body to the caller. Only set on the top-level
+    /// object.
     _memory: Option<Reservation>,
 }
 
@@ -37,7 +38,8 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 impl<S: Send + Sync> FromRequest<S> for Fields {
     type Rejection = Error;
 
-    /// Parses the request body, which must be declared as JSON. An empty body is treated as an empty object.
+    /// Parses the request body, which must be declared as JSON. An empty body is treated as an
+    /// empty object.
     async fn from_request(request: Request, _: &S) -> Result<Self> {
         let content_type = request.headers().get(CONTENT_TYPE).cloned();
         let body = Self::read_body(request).await?;
@@ -117,7 +119,8 @@ impl Fields {
         self.values.get(&key.to_ascii_lowercase()).is_some_and(|value| !value.is_null())
     }
 
-    /// Returns the full path of `key` for error messages, such as `TaskTemplate.ContainerSpec.Image`.
+    /// Returns the full path of `key` for error messages, such as
+    /// `TaskTemplate.ContainerSpec.Image`.
     pub fn field_path(&self, key: &str) -> String {
         if self.json_path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.json_path) }
     }
@@ -174,7 +177,8 @@ impl Fields {
         Ok(entries)
     }
 
-    /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's `Cmd`.
+    /// Reads an array of strings. A single string is treated as a one-element array, as in Docker's
+    /// `Cmd`.
     pub fn strings(&mut self, key: &str) -> Result<Vec<String>> {
         self.read(key)
     }

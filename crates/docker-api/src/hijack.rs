@@ -1,5 +1,5 @@
-//! Connection hijacking, as used by Docker clients for exec and attach streams (`Upgrade: tcp`) and for BuildKit gRPC
-//! calls (`Upgrade: h2c`).
+//! Connection hijacking, as used by Docker clients for exec and attach streams (`Upgrade: tcp`) and
+//! for BuildKit gRPC calls (`Upgrade: h2c`).
 
 use std::future::pending;
 use std::io::ErrorKind;
@@ -23,8 +23,8 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The kernel has no notification for an empty send queue, so it is polled.
 const HEADER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Distinguishes a client that has disconnected from one that has only closed its input. Available as an extension of
-/// upgrade requests. The connection stays open until all clones are dropped.
+/// Distinguishes a client that has disconnected from one that has only closed its input. Available
+/// as an extension of upgrade requests. The connection stays open until all clones are dropped.
 #[derive(Clone, Default)]
 pub struct Hangup(Option<Arc<UnixStream>>);
 
@@ -34,8 +34,9 @@ impl Hangup {
         Self(socket.map(Arc::new))
     }
 
-    /// Waits until the client has read the response headers. The Docker SDK for Python reads them through a buffer that it
-    /// then discards, so it loses output that arrives before it has read them.
+    /// Waits until the client has read the response headers. The Docker SDK for Python reads them
+    /// through a buffer that it then discards, so it loses output that arrives before it has read
+    /// them.
     async fn wait_for_headers_read(self) {
         let deadline = Instant::now() + HEADER_READ_TIMEOUT;
         while self.0.as_deref().is_some_and(has_unread_output) && Instant::now() < deadline {
@@ -43,7 +44,8 @@ impl Hangup {
         }
     }
 
-    /// Waits until the client has closed both directions of its connection. Never completes without a socket.
+    /// Waits until the client has closed both directions of its connection. Never completes without
+    /// a socket.
     pub async fn wait(self) {
         let Some(socket) = self.0 else { return pending().await };
         while let Ok(ready) = socket.ready(Interest::WRITABLE).await {
@@ -51,8 +53,8 @@ impl Hangup {
                 return;
             }
 
-            // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration waits for a new event.
-            // Nothing is written.
+            // Returning `WouldBlock` clears Tokio's cached readiness, so that the next iteration
+            // waits for a new event. Nothing is written.
             let _ =
                 socket.try_io(Interest::WRITABLE, || Err::<(), _>(ErrorKind::WouldBlock.into()));
         }
@@ -77,7 +79,8 @@ impl UpgradeRequest {
         Some(Self { upgrade, hangup })
     }
 
-    /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is sent.
+    /// Accepts an upgrade to a raw stream. `handler` receives the connection after the response is
+    /// sent.
     pub fn accept_raw_stream<F>(
         self,
         content_type: &'static str,

@@ -1,7 +1,8 @@
 //! Docker Engine REST API, for compatibility with existing clients.
 //!
-//! Swarm requests are forwarded through the daemon's local socket to the same gRPC services that `swarmctl` uses.
-//! Node-local objects are read from the engine. Modules, in request processing order:
+//! Swarm requests are forwarded through the daemon's local socket to the same gRPC services that
+//! `swarmctl` uses. Node-local objects are read from the engine. Modules, in request processing
+//! order:
 //!
 //! - [`listener`]: accepts and authenticates client connections.
 //! - [`server`]: serves connections, enforces limits, and closes connections on shutdown.
@@ -13,7 +14,8 @@
 //! - [`redact`]: removes sensitive fields from responses to read-only clients and operators.
 //! - [`node_proxy`]: forwards requests for containers on other nodes.
 //! - [`audit`]: audits requests that modify state or access a container.
-//! - [`routes`]: the route table, and one handler module per object type, named as in the Docker API reference.
+//! - [`routes`]: the route table, and one handler module per object type, named as in the Docker
+//!   API reference.
 //! - [`events`]: event history and subscriptions.
 //! - [`execs`]: exec instances.
 //! - [`hijack`]: hijacked connections that carry container streams.
@@ -88,8 +90,8 @@ pub struct ApiServer {
 }
 
 impl ApiServer {
-    /// Creates a server for `api`. Requests from an authenticated user use the gRPC client that `client_factory` returns
-    /// for that user.
+    /// Creates a server for `api`. Requests from an authenticated user use the gRPC client that
+    /// `client_factory` returns for that user.
     pub fn new(api: Api, client_factory: ClientFactory) -> Self {
         let is_experimental = api.system_info().is_experimental;
         let server_version = version::server_version(&api.system_info().version);
@@ -113,7 +115,8 @@ impl ApiServer {
         Self { routers: Routers { full, read_only, per_user }, mutations, shutdown }
     }
 
-    /// Serves a single connection forwarded by another daemon, as `user` if specified and with full access otherwise.
+    /// Serves a single connection forwarded by another daemon, as `user` if specified and with full
+    /// access otherwise.
     pub async fn serve_connection<S>(self, connection: S, user: Option<User>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

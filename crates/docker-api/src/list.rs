@@ -1,5 +1,5 @@
-//! JSON array responses. Large arrays are serialized incrementally, so the client receives the first elements early and
-//! other tasks on the runtime are not blocked.
+//! JSON array responses. Large arrays are serialized incrementally, so the client receives the
+//! first elements early and other tasks on the runtime are not blocked.
 
 use std::convert::Infallible;
 
@@ -9,7 +9,8 @@ use axum::response::{IntoResponse, Response};
 use futures::stream;
 use serde::Serialize;
 
-/// Number of elements serialized per chunk. Serializing this many services takes less than a millisecond.
+/// Number of elements serialized per chunk. Serializing this many services takes less than a
+/// millisecond.
 const CHUNK_SIZE: usize = 64;
 
 /// Returns a JSON array response. `write_item` appends the JSON for one item to the buffer.

@@ -1,4 +1,5 @@
-//! Listeners for the Docker API. Each listener authenticates its clients and determines their access level.
+//! Listeners for the Docker API. Each listener authenticates its clients and determines their
+//! access level.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -25,12 +26,13 @@ pub struct ClientConn<S> {
     pub access: Access,
     /// Authenticated user, if any.
     pub user: Option<User>,
-    /// Budget account that the connection is charged to, which also selects its runtime. If `None`, the connection is
-    /// served on the current runtime without limits.
+    /// Budget account that the connection is charged to, which also selects its runtime. If `None`,
+    /// the connection is served on the current runtime without limits.
     pub account: Option<Account>,
     /// Whether a request is in progress. A listener at capacity may close idle connections.
     pub is_busy: Arc<AtomicBool>,
-    /// Canceled when the connection is evicted in favor of another client, possibly during a request.
+    /// Canceled when the connection is evicted in favor of another client, possibly during a
+    /// request.
     pub evicted: CancellationToken,
 }
 
@@ -44,15 +46,16 @@ pub trait Listener: Send + Sync + 'static {
     /// Accepts the next connection.
     fn accept(&self) -> impl Future<Output = io::Result<Self::Incoming>> + Send;
 
-    /// Authenticates a connection. Returns `None` if it was rejected or handed to another handler. Runs concurrently
-    /// with `accept`.
+    /// Authenticates a connection. Returns `None` if it was rejected or handed to another handler.
+    /// Runs concurrently with `accept`.
     fn admit(
         &self,
         incoming: Self::Incoming,
     ) -> impl Future<Output = Option<ClientConn<Self::Stream>>> + Send;
 
-    /// Duplicates the socket, so that the server can distinguish a full disconnect from a half-close. Returns `None` if
-    /// the transport cannot, in which case EOF is treated as a disconnect.
+    /// Duplicates the socket, so that the server can distinguish a full disconnect from a
+    /// half-close. Returns `None` if the transport cannot, in which case EOF is treated as a
+    /// disconnect.
     fn dup_socket(_: &Self::Stream) -> Option<UnixStream> {
         None
     }

@@ -1,5 +1,5 @@
-//! Container log streaming. Each line is sent as a frame with an 8-byte header containing the stream ID and length.
-//! Output from containers with a TTY is not framed.
+//! Container log streaming. Each line is sent as a frame with an 8-byte header containing the
+//! stream ID and length. Output from containers with a TTY is not framed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -23,7 +23,8 @@ use crate::error::{Error, Result};
 use crate::query::Query;
 use crate::version::Version;
 
-/// Maximum total size of buffered partial lines in bytes. Beyond this limit, partial lines are sent as is.
+/// Maximum total size of buffered partial lines in bytes. Beyond this limit, partial lines are sent
+/// as is.
 const MAX_PENDING_BYTES: usize = 4 << 20;
 
 /// Characters that Go escapes in a URL query.
@@ -114,7 +115,8 @@ impl LogQuery {
     }
 }
 
-/// Formats attributes as the prefix of a line: `KEY=VALUE,KEY=VALUE `, with the escaping of a URL query.
+/// Formats attributes as the prefix of a line: `KEY=VALUE,KEY=VALUE `, with the escaping of a URL
+/// query.
 pub fn details_prefix(attributes: &BTreeMap<String, String>) -> String {
     let pairs = attributes.iter().map(|(key, value)| format!("{}={}", escape(key), escape(value)));
     pairs.collect::<Vec<_>>().join(",") + " "
@@ -209,7 +211,8 @@ pub async fn task_logs(
 
 type Messages = Streaming<swarm_rpc::SubscribeLogsMessage>;
 
-/// Returns the next chunk and the remaining stream state, or `None` as the state after the last chunk.
+/// Returns the next chunk and the remaining stream state, or `None` as the state after the last
+/// chunk.
 async fn next_chunk(
     mut messages: Messages,
     mut assembler: LineAssembler,

@@ -1,5 +1,5 @@
-//! Proxies requests for task containers on other nodes, including streams and terminals. This is an extension: the
-//! Docker daemon only serves local containers.
+//! Proxies requests for task containers on other nodes, including streams and terminals. This is an
+//! extension: the Docker daemon only serves local containers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,15 +22,18 @@ use crate::error::{Error, Result};
 use crate::route::{Forwarding, Match};
 use crate::version::Version;
 
-/// Maximum number of remote exec instances to track. Clients request the exit code shortly after the command exits.
+/// Maximum number of remote exec instances to track. Clients request the exit code shortly after
+/// the command exits.
 const MAX_TRACKED_EXECS: usize = 4096;
 /// Maximum size of an exec create response in bytes.
 const MAX_EXEC_RESPONSE_SIZE: usize = 64 << 10;
 
-/// Marks a forwarded request as read-only. Required because the forwarding node connects with full access.
+/// Marks a forwarded request as read-only. Required because the forwarding node connects with full
+/// access.
 pub const READ_ONLY_HEADER: &str = "x-swarm-read-only";
 
-/// Request extension that marks a request forwarded by another node. Forwarded requests are always handled locally.
+/// Request extension that marks a request forwarded by another node. Forwarded requests are always
+/// handled locally.
 #[derive(Debug, Clone, Copy)]
 pub struct Forwarded;
 
@@ -66,7 +69,8 @@ impl NodeProxy {
         }
     }
 
-    /// Sends the request to `node` and returns its response, bridging the connections if it is upgraded.
+    /// Sends the request to `node` and returns its response, bridging the connections if it is
+    /// upgraded.
     pub async fn forward(
         &self,
         api: &Api,

@@ -47,8 +47,8 @@ impl Query {
         !matches!(self.get(name).to_ascii_lowercase().as_str(), "" | "0" | "no" | "false" | "none")
     }
 
-    /// Parses a Unix timestamp with up to nine fractional digits into nanoseconds. Returns `None` if the parameter is
-    /// absent or empty.
+    /// Parses a Unix timestamp with up to nine fractional digits into nanoseconds. Returns `None`
+    /// if the parameter is absent or empty.
     pub fn time(&self, name: &str) -> Result<Option<i64>> {
         let text = self.get(name);
         if text.is_empty() {
@@ -62,7 +62,8 @@ impl Query {
         })
     }
 
-    /// Parses the object `version` parameter required by update requests. `noun` is the object type for error messages.
+    /// Parses the object `version` parameter required by update requests. `noun` is the object type
+    /// for error messages.
     pub fn object_version(&self, noun: &str) -> Result<swarm_api::Version> {
         let text = self.get("version");
         let index = text.parse().map_err(|_| {

@@ -1,9 +1,10 @@
-//! Redacts a node's containers, images and events for restricted callers (read-only clients and operators).
+//! Redacts a node's containers, images and events for restricted callers (read-only clients and
+//! operators).
 //!
-//! Build containers are hidden. Standalone containers belong to admins: their names, labels, networks, state and
-//! statistics are visible, because proxies and monitoring need them, but their environment, command line, logs and files
-//! are not. Task containers expose only information that is already in the service spec. For volume options, see
-//! [`swarm_spec::volume_credentials`].
+//! Build containers are hidden. Standalone containers belong to admins: their names, labels,
+//! networks, state and statistics are visible, because proxies and monitoring need them, but their
+//! environment, command line, logs and files are not. Task containers expose only information that
+//! is already in the service spec. For volume options, see [`swarm_spec::volume_credentials`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ impl Api {
         !(self.is_restricted() && container.is_build())
     }
 
-    /// Returns whether the caller may read the container's environment, command line, logs and file names.
+    /// Returns whether the caller may read the container's environment, command line, logs and file
+    /// names.
     pub fn can_see_details(&self, container: &ContainerState) -> bool {
         !self.is_restricted() || container.owner() == Owner::Task
     }
@@ -70,8 +72,9 @@ pub fn container_inspect(inspect: &mut ContainerInspect) {
         health.log.clear();
     }
 
-    // Mounts and log options are stored as sent by the client, so keys that hold credentials may have any
-    // capitalization. Remove them entirely. The top-level `Mounts` has no options and is not redacted.
+    // Mounts and log options are stored as sent by the client, so keys that hold credentials may
+    // have any capitalization. Remove them entirely. The top-level `Mounts` has no options and is
+    // not redacted.
     for (pointer, empty) in [("/Mounts", json!([])), ("/LogConfig/Config", json!({}))] {
         if let Some(value) = inspect.host_config.pointer_mut(pointer) {
             *value = empty;
@@ -96,7 +99,8 @@ pub fn task_inspect(inspect: &mut ContainerInspect) {
     }
 }
 
-/// Redacts the inspect response of an image, which may have been committed from a standalone container.
+/// Redacts the inspect response of an image, which may have been committed from a standalone
+/// container.
 pub fn image_inspect(inspect: &mut ImageInspect) {
     let config = &mut inspect.config;
     config.env = Some(Vec::new());
@@ -110,7 +114,8 @@ pub fn image_inspect(inspect: &mut ImageInspect) {
     inspect.container_config = json!({});
 }
 
-/// Removes the environment values and the command line of a plugin, which often contain credentials.
+/// Removes the environment values and the command line of a plugin, which often contain
+/// credentials.
 pub fn plugin(plugin: &mut Plugin) {
     let Plugin { config, settings, .. } = plugin;
     settings.env = Vec::new();

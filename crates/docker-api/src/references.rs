@@ -1,7 +1,8 @@
-//! Asks the managers which of the node's volumes and images belong to services, before the node deletes them.
+//! Asks the managers which of the node's volumes and images belong to services, before the node
+//! deletes them.
 //!
-//! A service refers to its volumes and images even while it has no tasks. A cluster member that cannot reach a manager
-//! therefore deletes nothing.
+//! A service refers to its volumes and images even while it has no tasks. A cluster member that
+//! cannot reach a manager therefore deletes nothing.
 
 use std::collections::HashSet;
 use std::io;
@@ -25,14 +26,15 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum number of names in a request.
 const BATCH_SIZE: usize = 256;
 
-/// Client for the managers' view of the node's volumes and images. Outside a cluster, nothing is referenced.
+/// Client for the managers' view of the node's volumes and images. Outside a cluster, nothing is
+/// referenced.
 pub struct ClusterReferences {
     channel: Box<dyn Fn() -> Result<Option<Channel>, Status> + Send + Sync>,
 }
 
 impl ClusterReferences {
-    /// Creates a client. `channel` returns the node's connection to the managers, `None` if the node is not in a cluster,
-    /// or an error while it is disconnected.
+    /// Creates a client. `channel` returns the node's connection to the managers, `None` if the
+    /// node is not in a cluster, or an error while it is disconnected.
     pub fn new(
         channel: impl Fn() -> Result<Option<Channel>, Status> + Send + Sync + 'static,
     ) -> Self {
@@ -63,7 +65,8 @@ impl ClusterReferences {
         Ok(referenced)
     }
 
-    /// Removes a managed volume from the cluster. Fails with 409 if a service refers to it or an operation is in progress.
+    /// Removes a managed volume from the cluster. Fails with 409 if a service refers to it or an
+    /// operation is in progress.
     pub(crate) async fn release_volume(&self, volume_id: &str) -> Result<()> {
         let release = |mut client: NodeVolumesClient<Channel>| {
             let request = ReleaseVolumeRequest { volume_id: volume_id.to_owned() };
@@ -88,7 +91,8 @@ impl ClusterReferences {
         self.call(find).await.map_err(|status| check_failed(&status))
     }
 
-    /// Calls the managers, retrying while none is available. Returns an empty response outside a cluster.
+    /// Calls the managers, retrying while none is available. Returns an empty response outside a
+    /// cluster.
     async fn call<T: Default, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
         attempt: impl Fn(NodeVolumesClient<Channel>) -> F,
@@ -116,8 +120,8 @@ impl ClusterReferences {
 
 /// Returns the references by which a service can select an image.
 fn image_names(image: &ImageSummary) -> impl Iterator<Item = String> {
-    // An image that was built on this node has no repository digest, but a service can still pin its manifest digest. The
-    // managers compare digests regardless of the repository.
+    // An image that was built on this node has no repository digest, but a service can still pin
+    // its manifest digest. The managers compare digests regardless of the repository.
     let pinned = format!("image@{}", image.digest);
     image.repo_tags.iter().chain(&image.repo_digests).cloned().chain([image.id.clone(), pinned])
 }

@@ -22,8 +22,9 @@ const BASE64: GeneralPurpose = {
     GeneralPurpose::new(&URL_SAFE, config.with_decode_padding_mode(DecodePaddingMode::Indifferent))
 };
 
-/// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of `image`. As in Docker, a
-/// malformed header means anonymous access: some clients send a placeholder if they have no credentials.
+/// Returns the credentials in the `X-Registry-Auth` header, if any, scoped to the registry of
+/// `image`. As in Docker, a malformed header means anonymous access: some clients send a
+/// placeholder if they have no credentials.
 pub fn for_image(headers: &HeaderMap, image: &str) -> Result<Option<RegistryAuth>> {
     let fields = decode_header(headers, AUTH_HEADER).and_then(|json| Fields::parse(&json).ok());
     let Some([username, password, identity_token]) = parse_credentials(fields)? else {
@@ -69,7 +70,8 @@ fn decode_header(headers: &HeaderMap, name: &str) -> Option<Vec<u8>> {
     BASE64.decode(text.replace('+', "-").replace('/', "_")).ok()
 }
 
-/// Parses the username, password and identity token. Returns `None` if they are all empty or malformed.
+/// Parses the username, password and identity token. Returns `None` if they are all empty or
+/// malformed.
 fn parse_credentials(fields: Option<Fields>) -> Result<Option<[String; 3]>> {
     let Some(mut fields) = fields else { return Ok(None) };
     fields.reject_if_set("registrytoken")?;

@@ -1,5 +1,6 @@
-//! Route declarations and request matching. A request is matched once. Authorization, forwarding, auditing and the handler
-//! all use that [`Match`], so they cannot disagree about the operation or its object.
+//! Route declarations and request matching. A request is matched once. Authorization, forwarding,
+//! auditing and the handler all use that [`Match`], so they cannot disagree about the operation or
+//! its object.
 
 use axum::extract::{FromRequestParts, Request};
 use axum::http::request::Parts;
@@ -15,8 +16,8 @@ use crate::error::{Error, Result};
 #[derive(Debug)]
 pub struct Route {
     pub method: Method,
-    /// Path without the version prefix, with at most one wildcard. `*` matches one segment, and `**` matches one or more,
-    /// because image names contain slashes.
+    /// Path without the version prefix, with at most one wildcard. `*` matches one segment, and
+    /// `**` matches one or more, because image names contain slashes.
     pub pattern: &'static str,
     pub handler: fn(Request, Api) -> BoxFuture<'static, Response>,
     pub role: Role,
@@ -27,7 +28,8 @@ pub struct Route {
 /// The minimum role required for a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// Any caller, including clients of a read-only socket. The handler must [redact](crate::redact) its response.
+    /// Any caller, including clients of a read-only socket. The handler must
+    /// [redact](crate::redact) its response.
     Viewer,
     /// Admins, and operators within the given scope.
     Operator(Scope),
@@ -38,12 +40,13 @@ pub enum Role {
 /// The objects on which an operator may use a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// The handler calls the managers on the operator's behalf, and they authorize the call. The handler must deny
-    /// operations on node-local objects.
+    /// The handler calls the managers on the operator's behalf, and they authorize the call. The
+    /// handler must deny operations on node-local objects.
     Managers,
     /// Containers of the operator's stacks. For routes that only signal or wait for a container.
     Lifecycle,
-    /// Containers of the operator's stacks that have no host access. For routes that expose processes, files or the network.
+    /// Containers of the operator's stacks that have no host access. For routes that expose
+    /// processes, files or the network.
     Contents,
     /// Unprivileged exec instances in the containers that [`Scope::Contents`] allows.
     ExecInstance,
@@ -58,8 +61,8 @@ pub enum Effect {
     TerminalResize,
     /// Recorded with this action.
     Audited(&'static str, ObjectSource),
-    /// Recorded by the gRPC service that the handler calls, or per call for a BuildKit connection. Recorded here only if
-    /// the request is denied before it reaches the handler.
+    /// Recorded by the gRPC service that the handler calls, or per call for a BuildKit connection.
+    /// Recorded here only if the request is denied before it reaches the handler.
     Delegated(&'static str, ObjectSource),
 }
 
@@ -85,7 +88,8 @@ pub enum Forwarding {
     Local,
     /// The node that runs the container in the path.
     ContainerNode,
-    /// Like [`Forwarding::ContainerNode`], and records that node for the exec instance in the response.
+    /// Like [`Forwarding::ContainerNode`], and records that node for the exec instance in the
+    /// response.
     NewExecNode,
     /// The node on which the exec instance in the path was created.
     ExecNode,
@@ -104,8 +108,8 @@ pub struct Match {
 }
 
 impl Match {
-    /// Finds the first matching route. `HEAD` requests fall back to the `GET` routes. The path is matched before it is
-    /// decoded, so an encoded literal or slash never selects a route.
+    /// Finds the first matching route. `HEAD` requests fall back to the `GET` routes. The path is
+    /// matched before it is decoded, so an encoded literal or slash never selects a route.
     pub fn new(routes: &'static [Route], method: &Method, path: &str) -> Self {
         let mut found = find_route(routes, method, path);
         if found.is_none() && *method == Method::HEAD {
@@ -117,7 +121,8 @@ impl Match {
         Self { method: method.clone(), path: path.to_owned(), route, name }
     }
 
-    /// Returns the required role. Only admins can reach the error response for a request without a route.
+    /// Returns the required role. Only admins can reach the error response for a request without a
+    /// route.
     pub fn role(&self) -> Role {
         self.route.map_or(Role::Admin, |route| route.role)
     }
@@ -151,8 +156,8 @@ fn find_route<'p>(
         .find_map(|route| Some((route, capture(route.pattern, path)?)))
 }
 
-/// Returns the part of `path` that the wildcard matches, or an empty string if the pattern has no wildcard. Returns
-/// `None` if the path does not match.
+/// Returns the part of `path` that the wildcard matches, or an empty string if the pattern has no
+/// wildcard. Returns `None` if the path does not match.
 fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     let Some((prefix, rest)) = pattern.split_once('*') else {
         return (pattern == path).then_some("");
@@ -167,7 +172,8 @@ fn capture<'p>(pattern: &str, path: &'p str) -> Option<&'p str> {
     Some(name)
 }
 
-/// Extractor for [`Match::name`]. Replaces axum's extractor of the same name, which requires axum's path matching.
+/// Extractor for [`Match::name`]. Replaces axum's extractor of the same name, which requires axum's
+/// path matching.
 #[derive(Debug)]
 pub struct Path<T>(pub T);
 

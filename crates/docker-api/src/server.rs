@@ -1,4 +1,5 @@
-//! HTTP server for the API. Limits concurrent connections and closes them at shutdown, regardless of client behavior.
+//! HTTP server for the API. Limits concurrent connections and closes them at shutdown, regardless
+//! of client behavior.
 
 use std::convert::Infallible;
 use std::io;
@@ -32,9 +33,11 @@ use crate::error::Error;
 use crate::hijack::Hangup;
 use crate::listener::{ClientConn, Listener};
 
-/// Maximum number of open connections: enough for the tools on a host, and low enough to bound memory use during a flood.
+/// Maximum number of open connections: enough for the tools on a host, and low enough to bound
+/// memory use during a flood.
 const MAX_CONNECTIONS: usize = 2304;
-/// Maximum read buffer size per connection in bytes. Must fit the largest headers, which contain registry credentials.
+/// Maximum read buffer size per connection in bytes. Must fit the largest headers, which contain
+/// registry credentials.
 const MAX_BUFFER_SIZE: usize = 64 << 10;
 /// Idle timeout for a connection. Clients reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -71,7 +74,8 @@ pub async fn serve<E: Listener>(listener: E, routers: Routers, cancel: Cancellat
     connections.wait().await;
 }
 
-/// Accepts the next connection once a permit is available. Until then, connections wait in the kernel's backlog.
+/// Accepts the next connection once a permit is available. Until then, connections wait in the
+/// kernel's backlog.
 async fn accept<E: Listener>(
     listener: &E,
     permits: &Arc<Semaphore>,
@@ -98,8 +102,8 @@ async fn handle_connection<E: Listener>(
     };
 
     match account {
-        // Watch for eviction outside the account's runtime. A throttled task would notice it late, and would occupy the
-        // connection slot until then.
+        // Watch for eviction outside the account's runtime. A throttled task would notice it late,
+        // and would occupy the connection slot until then.
         Some(account) => drop(evicted.run_until_cancelled(account.run(serve_client)).await),
         None => serve_client.await,
     }
@@ -126,8 +130,8 @@ async fn route_request(
     }
 }
 
-/// Serves an admitted client until it disconnects. `hangup_socket` is a duplicate of the connection, used to detect a
-/// hangup; see [`Listener::dup_socket`].
+/// Serves an admitted client until it disconnects. `hangup_socket` is a duplicate of the
+/// connection, used to detect a hangup; see [`Listener::dup_socket`].
 pub async fn serve_connection<S>(
     client: ClientConn<S>,
     hangup_socket: Option<UnixStream>,
@@ -188,8 +192,8 @@ impl Drop for BusyGuard {
     }
 }
 
-/// Wraps `response` so that the connection becomes idle once the body is sent. An upgraded connection remains busy until
-/// it closes.
+/// Wraps `response` so that the connection becomes idle once the body is sent. An upgraded
+/// connection remains busy until it closes.
 fn mark_idle_when_sent(response: Response, is_busy: Arc<AtomicBool>) -> Response {
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         return response;

@@ -1,4 +1,5 @@
-//! Cache of serialized services. Tools list all services every few seconds, and few services change between requests.
+//! Cache of serialized services. Tools list all services every few seconds, and few services change
+//! between requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ impl ServiceCache {
     pub fn insert(&self, service: &Service, json: &Arc<str>) {
         let mut entries = self.0.lock();
         if entries.len() >= MAX_ENTRIES {
-            // Either most entries belong to removed services, or there are too many services to cache.
+            // Either most entries belong to removed services, or there are too many services to
+            // cache.
             entries.clear();
         }
         let entry = Entry { version: service.version(), json: json.clone() };

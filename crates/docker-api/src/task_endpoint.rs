@@ -1,5 +1,5 @@
-//! Endpoints of task containers on the node's `bridge` network. Their addresses are allocated on the node, so the task
-//! objects do not contain them.
+//! Endpoints of task containers on the node's `bridge` network. Their addresses are allocated on
+//! the node, so the task objects do not contain them.
 
 use swarm_api::TASK_LABEL;
 use swarm_engine::{ContainerState, NetworkMode as EngineMode, Owner, Phase};
@@ -39,7 +39,8 @@ impl Api {
         })
     }
 
-    /// Returns the task containers on a local network and the standalone containers on any network, with their endpoints.
+    /// Returns the task containers on a local network and the standalone containers on any network,
+    /// with their endpoints.
     pub fn network_members(&self, network_id: &str) -> Vec<(ContainerState, Endpoint)> {
         let tasks = self.engine().list().into_iter().filter_map(|container| {
             self.task_endpoint(&container, network_id).map(|endpoint| (container, endpoint))

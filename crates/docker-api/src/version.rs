@@ -1,5 +1,5 @@
-//! API version negotiation. A request may specify a version in its path, as in `/v1.44/version`. All responses use the
-//! schema of [`MAX_VERSION`], which older clients can also parse.
+//! API version negotiation. A request may specify a version in its path, as in `/v1.44/version`.
+//! All responses use the schema of [`MAX_VERSION`], which older clients can also parse.
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -16,7 +16,8 @@ pub const MAX_VERSION: Version = Version { major: 1, minor: 51 };
 /// Minimum supported API version. Some tools request it regardless of the daemon's version.
 pub const MIN_VERSION: Version = Version { major: 1, minor: 24 };
 
-/// Docker Engine release that corresponds to this API version. Tools compare it with their minimum supported release.
+/// Docker Engine release that corresponds to this API version. Tools compare it with their minimum
+/// supported release.
 const ENGINE_VERSION: &str = "28.5.2";
 
 /// Maximum size in bytes of a plain-text error body.
@@ -55,8 +56,8 @@ struct VersionedRouter {
     headers: HeaderMap,
 }
 
-/// Serves `routes` with and without a version prefix. Handlers can read the [`Version`] from the request extensions.
-/// `product` is the version in the `Server` header.
+/// Serves `routes` with and without a version prefix. Handlers can read the [`Version`] from the
+/// request extensions. `product` is the version in the `Server` header.
 pub fn router(routes: Router, product: &str, is_experimental: bool) -> Router {
     let values = [
         ("api-version", MAX_VERSION.to_string()),
@@ -93,8 +94,8 @@ async fn dispatch(State(versioned): State<VersionedRouter>, mut request: Request
     response
 }
 
-/// Returns the redirect target for a path with repeated slashes. Clients produce such paths from container names, which
-/// start with a slash.
+/// Returns the redirect target for a path with repeated slashes. Clients produce such paths from
+/// container names, which start with a slash.
 fn collapse_slashes(uri: &Uri) -> Option<String> {
     if !uri.path().contains("//") {
         return None;

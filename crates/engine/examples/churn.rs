@@ -1,7 +1,8 @@
-//! Benchmarks the container lifecycle: CPU and wall time of create, start, wait and remove, both sequentially and
-//! concurrently, and the memory usage of an idle shim.
+//! Benchmarks the container lifecycle: CPU and wall time of create, start, wait and remove, both
+//! sequentially and concurrently, and the memory usage of an idle shim.
 //!
-//! Run as root: `cargo run --release -p swarm-engine --example churn -- target/release/swarmd-shim`.
+//! Run as root: `cargo run --release -p swarm-engine --example churn --
+//! target/release/swarmd-shim`.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

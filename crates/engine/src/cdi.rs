@@ -1,5 +1,5 @@
-//! Container Device Interface (CDI) support for devices such as GPUs. A vendor's spec file lists the requirements of
-//! each device: device nodes, host libraries, environment variables and hooks.
+//! Container Device Interface (CDI) support for devices such as GPUs. A vendor's spec file lists
+//! the requirements of each device: device nodes, host libraries, environment variables and hooks.
 //!
 //! - [`edits`]: the spec format and the resulting container edits.
 //! - `yaml`: a parser for YAML spec files.
@@ -20,9 +20,11 @@ use edits::{CdiSpec, EditError};
 use swarm_image::excerpt;
 use yaml::YamlError;
 
-/// Default directories of CDI spec files. The second directory is cleared on reboot and takes precedence.
+/// Default directories of CDI spec files. The second directory is cleared on reboot and takes
+/// precedence.
 pub const DEFAULT_SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
-/// Maximum size of a spec file in bytes. A host with hundreds of GPUs needs a few hundred kilobytes.
+/// Maximum size of a spec file in bytes. A host with hundreds of GPUs needs a few hundred
+/// kilobytes.
 const MAX_SPEC_SIZE: u64 = 4 << 20;
 
 /// The reason why the requested devices cannot be added to a container.
@@ -83,7 +85,8 @@ fn is_valid_part(text: &str, extra_chars: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
 }
 
-/// Returns the first of `kinds` (`vendor.com/class`) for which this node has a device. Performs blocking I/O.
+/// Returns the first of `kinds` (`vendor.com/class`) for which this node has a device. Performs
+/// blocking I/O.
 pub fn first_available_kind<'k>(dirs: &[PathBuf], kinds: &[&'k str]) -> Option<&'k str> {
     let registry = Registry::load(dirs);
     kinds.iter().copied().find(|kind| registry.devices.keys().any(|name| has_kind(name, kind)))
@@ -99,7 +102,8 @@ fn has_kind(name: &str, kind: &str) -> bool {
     name.strip_prefix(kind).is_some_and(|rest| rest.starts_with('='))
 }
 
-/// Returns the container edits for the named devices, based on the current spec files. Performs blocking I/O.
+/// Returns the container edits for the named devices, based on the current spec files. Performs
+/// blocking I/O.
 pub(crate) fn resolve(dirs: &[PathBuf], names: &[String]) -> Result<Edits, ResolveError> {
     if names.is_empty() {
         return Ok(Edits::default());
@@ -111,8 +115,8 @@ pub(crate) fn resolve(dirs: &[PathBuf], names: &[String]) -> Result<Edits, Resol
 #[derive(Default)]
 struct Registry {
     specs: Vec<CdiSpec>,
-    /// Maps device names to an index into `specs` and an index into that spec's devices. `None` if two files in the same
-    /// directory define the name.
+    /// Maps device names to an index into `specs` and an index into that spec's devices. `None` if
+    /// two files in the same directory define the name.
     devices: BTreeMap<String, Option<(usize, usize)>>,
     /// The spec files that failed to load.
     errors: Vec<(PathBuf, Arc<SpecError>)>,

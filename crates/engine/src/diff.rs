@@ -1,5 +1,6 @@
-//! Computes a container's filesystem changes relative to its image. The changes are read from the overlayfs upper
-//! directory, in which a deleted file is a character device with device number 0 (a whiteout).
+//! Computes a container's filesystem changes relative to its image. The changes are read from the
+//! overlayfs upper directory, in which a deleted file is a character device with device number 0 (a
+//! whiteout).
 
 pub mod layer;
 mod upper;
@@ -82,8 +83,8 @@ fn is_etc_changed_only_by_engine(plan: &Plan, upper: &UpperDir, changes: &[Chang
         && !changes.iter().any(|change| change.path != etc && change.path.starts_with(etc))
 }
 
-/// Returns whether the mode or owner of a directory differs from the image or, if the image lacks the directory, from
-/// the defaults with which the engine creates it.
+/// Returns whether the mode or owner of a directory differs from the image or, if the image lacks
+/// the directory, from the defaults with which the engine creates it.
 fn has_new_attributes(plan: &Plan, upper: &UpperDir, path: &Path) -> bool {
     let image = Tree::new(plan.layers.iter().rev().cloned().collect());
     let original = image.resolve(path, false).ok();

@@ -10,7 +10,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Unit of `st_blocks` in bytes.
 const BLOCK_SIZE: u64 = 512;
-/// Limits scans to one at a time, because they are I/O intensive and any client can request them at any rate.
+/// Limits scans to one at a time, because they are I/O intensive and any client can request them at
+/// any rate.
 static SCAN_PERMITS: Semaphore = Semaphore::const_new(1);
 
 /// Acquires the permit to scan a directory.
@@ -19,8 +20,9 @@ pub async fn acquire_scan_permit() -> Option<SemaphorePermit<'static>> {
     SCAN_PERMITS.acquire().await.ok()
 }
 
-/// Returns the disk space in bytes used by all files under `dir` on the same filesystem. As in Docker, directories
-/// themselves are not counted. Concurrently removed files are skipped. Performs blocking I/O.
+/// Returns the disk space in bytes used by all files under `dir` on the same filesystem. As in
+/// Docker, directories themselves are not counted. Concurrently removed files are skipped. Performs
+/// blocking I/O.
 pub fn dir_size(dir: &Path) -> io::Result<u64> {
     sum_files(dir, |meta| meta.blocks() * BLOCK_SIZE)
 }

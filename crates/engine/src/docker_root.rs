@@ -1,7 +1,8 @@
 //! The view of the engine's state that replaces Docker's data directory in bind mounts.
 //!
-//! The engine shares its root with the cluster's keys and Raft data, so the root itself is never mounted. The view is a directory
-//! with mount points for an allow-list of subdirectories, and with the symlinks through which cAdvisor finds writable layers.
+//! The engine shares its root with the cluster's keys and Raft data, so the root itself is never
+//! mounted. The view is a directory with mount points for an allow-list of subdirectories, and with
+//! the symlinks through which cAdvisor finds writable layers.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -12,13 +13,15 @@ use crate::clean_path;
 
 /// Docker's default data directory.
 pub const DOCKER_ROOT: &str = "/var/lib/docker";
-/// The subdirectories of the engine's root that the view contains. They have the same layout as Docker's.
+/// The subdirectories of the engine's root that the view contains. They have the same layout as
+/// Docker's.
 pub(crate) const SHARED_DIRS: [&str; 2] = ["containers", "volumes"];
 /// Number of path components beneath a shared directory whose names the engine chooses.
 const CONTENT_DEPTH: usize = 2;
 /// The view's directory in the engine's root.
 pub(crate) const VIEW_DIR: &str = "docker-root";
-/// Symlinks and their targets. They also exist in the engine's root, which cAdvisor reads through its mount of `/`.
+/// Symlinks and their targets. They also exist in the engine's root, which cAdvisor reads through
+/// its mount of `/`.
 const LINKS: [(&str, &str); 2] =
     [("overlay2", "containers"), ("image/overlay2/layerdb/mounts", "../../../containers")];
 
@@ -27,7 +30,8 @@ const LINKS: [(&str, &str); 2] =
 pub(crate) enum StatePath {
     /// The whole view.
     Root,
-    /// A directory in [`SHARED_DIRS`] or beneath them, and a path that must stay beneath it and may be empty.
+    /// A directory in [`SHARED_DIRS`] or beneath them, and a path that must stay beneath it and may
+    /// be empty.
     Shared { dir: PathBuf, subpath: PathBuf },
 }
 
@@ -51,7 +55,8 @@ pub(crate) fn create_layout(engine_root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Maps a bind source to the engine's state. Returns `None` for an ordinary host path. Performs blocking I/O.
+/// Maps a bind source to the engine's state. Returns `None` for an ordinary host path. Performs
+/// blocking I/O.
 pub(crate) fn translate(source: &Path, engine_root: &Path) -> Option<StatePath> {
     let cleaned = clean_path(source);
     // The cleaned path covers `..` after a missing directory, which the mount may create.
@@ -67,13 +72,14 @@ pub(crate) fn translate(source: &Path, engine_root: &Path) -> Option<StatePath> 
         SHARED_DIRS.iter().find_map(|name| Some((name, relative.strip_prefix(name).ok()?)))?;
     let dir = engine_root.join(name);
 
-    // A volume that only a Docker installation has remains accessible, so that its data can be migrated.
+    // A volume that only a Docker installation has remains accessible, so that its data can be
+    // migrated.
     let is_docker_data = cleaned.exists() && !dir.join(subpath).exists();
     (!is_docker_data).then(|| split_at_content(dir, subpath))
 }
 
-/// Moves `NAME/_data` or `ID/upper` to the base directory if the subpath continues in their untrusted content, so that a
-/// relative symlink cannot reach another volume or container.
+/// Moves `NAME/_data` or `ID/upper` to the base directory if the subpath continues in their
+/// untrusted content, so that a relative symlink cannot reach another volume or container.
 fn split_at_content(dir: PathBuf, subpath: &Path) -> StatePath {
     let content: PathBuf = subpath.components().skip(CONTENT_DEPTH).collect();
     if content.as_os_str().is_empty() {

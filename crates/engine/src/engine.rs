@@ -1,7 +1,7 @@
 //! The engine, which manages the containers on a node.
 //!
-//! Each container has an on-disk record, and each live container has a shim. The engine can therefore be closed and
-//! reopened at any time without affecting running containers.
+//! Each container has an on-disk record, and each live container has a shim. The engine can
+//! therefore be closed and reopened at any time without affecting running containers.
 
 mod admission;
 mod attach;
@@ -236,7 +236,8 @@ impl ContainerEntry {
 }
 
 impl Engine {
-    /// Opens the engine and restores existing containers. Running containers keep running, and no container is restarted.
+    /// Opens the engine and restores existing containers. Running containers keep running, and no
+    /// container is restarted.
     pub async fn open(config: EngineConfig) -> Result<Self, EngineError> {
         for dir in [config.root.join("containers"), config.run_dir.clone()] {
             tokio::fs::create_dir_all(&dir)
@@ -250,8 +251,8 @@ impl Engine {
             spawn_blocking(move || crate::cgroup::driver::Layout::detect(driver, &parent))
                 .await??;
 
-        // Prepare the cgroups early, because this may move the daemon to another cgroup. On failure, the engine still
-        // opens, and creating a container fails with the same error.
+        // Prepare the cgroups early, because this may move the daemon to another cgroup. On
+        // failure, the engine still opens, and creating a container fails with the same error.
         let cgroup = cgroups.default_cgroup("any");
         if let Err(error) =
             spawn_blocking(move || crate::cgroup::prepare_ancestors(&cgroup)).await?
@@ -382,7 +383,8 @@ impl Engine {
         self.inner.config.root.join("containers").join(id)
     }
 
-    /// Returns the container's runtime directory. The name is shortened because socket paths have a length limit.
+    /// Returns the container's runtime directory. The name is shortened because socket paths have a
+    /// length limit.
     fn run_dir(&self, id: &str) -> PathBuf {
         self.inner.config.run_dir.join(&id[..id.len().min(16)])
     }

@@ -81,7 +81,8 @@ impl From<tokio::task::JoinError> for EngineError {
 }
 
 impl EngineError {
-    /// Returns a function that wraps an I/O error with `context`, a verb phrase that describes the operation.
+    /// Returns a function that wraps an I/O error with `context`, a verb phrase that describes the
+    /// operation.
     pub(crate) fn io(context: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
         let context = context.into();
         move |source| Self::Io { context, source }
@@ -95,7 +96,8 @@ impl EngineError {
         }
     }
 
-    /// Returns the message without the container name, for callers that already identify the container.
+    /// Returns the message without the container name, for callers that already identify the
+    /// container.
     pub fn short_message(&self) -> String {
         match self {
             Self::NotExecutable { message, .. } | Self::Shim { message, .. } => message.clone(),

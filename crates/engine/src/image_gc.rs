@@ -1,5 +1,5 @@
-//! Image garbage collection. When disk usage is high, removes unused images that can be pulled again, least recently
-//! used first. This keeps old service versions from filling the disk.
+//! Image garbage collection. When disk usage is high, removes unused images that can be pulled
+//! again, least recently used first. This keeps old service versions from filling the disk.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -16,9 +16,11 @@ use crate::Engine;
 
 /// Interval between disk usage checks. Shorter than the time needed to pull a multi-gigabyte image.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Time for which the last use of an image is recorded. Bounds the records of images that users have removed.
+/// Time for which the last use of an image is recorded. Bounds the records of images that users
+/// have removed.
 const USAGE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Minimum time since an image was pulled or used before it can be removed. More recent images are likely to be needed.
+/// Minimum time since an image was pulled or used before it can be removed. More recent images are
+/// likely to be needed.
 const MIN_AGE: Duration = Duration::from_secs(3600);
 
 /// Finds the images that are needed although no container on this node uses them.
@@ -116,7 +118,8 @@ async fn remove_unused_images(
     Ok(())
 }
 
-/// Returns the IDs of the candidates that are in no registry and that a service may refer to, by digest or by ID.
+/// Returns the IDs of the candidates that are in no registry and that a service may refer to, by
+/// digest or by ID.
 async fn protected_images(
     engine: &Engine,
     references: &dyn ImageReferences,

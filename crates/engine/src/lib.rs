@@ -1,7 +1,8 @@
 //! Node-local container engine: containers, volumes, logs, exec and health checks.
 //!
-//! The engine does not depend on the cluster crates and is used in-process by the agent. Each container has a
-//! `swarmd-shim` process ([`swarm_shim`]) that keeps it running across daemon restarts.
+//! The engine does not depend on the cluster crates and is used in-process by the agent. Each
+//! container has a `swarmd-shim` process ([`swarm_shim`]) that keeps it running across daemon
+//! restarts.
 
 pub mod cdi;
 pub mod cpu;

@@ -1,7 +1,8 @@
 //! Plugins that implement Docker's plugin protocol: JSON over HTTP, on a Unix socket or TCP.
 //!
-//! A plugin is either found in a plugin directory (`discovery`) or registered by the component that runs it. Plugins are
-//! not trusted to respond: every request has a timeout and a size limit, and no request occupies a thread.
+//! A plugin is either found in a plugin directory (`discovery`) or registered by the component that
+//! runs it. Plugins are not trusted to respond: every request has a timeout and a size limit, and
+//! no request occupies a thread.
 
 mod client;
 mod discovery;
@@ -29,7 +30,8 @@ pub const LOCAL_DRIVER: &str = "local";
 /// Docker's directories for plugin sockets and spec files.
 pub const DEFAULT_DIRS: [&str; 3] =
     ["/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
-/// Time to wait for a plugin that is not running yet. After a reboot, plugins and containers start concurrently.
+/// Time to wait for a plugin that is not running yet. After a reboot, plugins and containers start
+/// concurrently.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval between attempts to reach a plugin that is not running yet.
 const STARTUP_RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -38,12 +40,13 @@ const STARTUP_RETRY_DELAY: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub socket: PathBuf,
-    /// For a plugin in a container: the directory in which it mounts volumes, as a path in the plugin and as a path on the
-    /// host. Mount points outside this directory are rejected.
+    /// For a plugin in a container: the directory in which it mounts volumes, as a path in the
+    /// plugin and as a path on the host. Mount points outside this directory are rejected.
     pub mount_prefix: Option<(PathBuf, PathBuf)>,
 }
 
-/// The plugins of a node. `NAME` and `NAME:latest` refer to the same plugin. Clones share the same state.
+/// The plugins of a node. `NAME` and `NAME:latest` refer to the same plugin. Clones share the same
+/// state.
 #[derive(Debug, Clone, Default)]
 pub struct Registry {
     dirs: Arc<[PathBuf]>,
@@ -65,7 +68,8 @@ impl Registry {
         Self { dirs: dirs.into(), table: Arc::default() }
     }
 
-    /// Adds a plugin, or replaces the registered plugin with this name. It is activated on first use.
+    /// Adds a plugin, or replaces the registered plugin with this name. It is activated on first
+    /// use.
     pub fn register(&self, name: &str, endpoint: Endpoint) {
         let plugin = Plugin::new(name, Address::Unix(endpoint.socket), endpoint.mount_prefix);
         self.table.lock().registered.insert(base_name(name).to_owned(), Arc::new(plugin));
@@ -76,20 +80,22 @@ impl Registry {
         self.table.lock().registered.remove(base_name(name));
     }
 
-    /// Performs the handshake with a plugin, waiting up to 15 seconds for it to open its socket. Fails if it is not a
-    /// volume plugin.
+    /// Performs the handshake with a plugin, waiting up to 15 seconds for it to open its socket.
+    /// Fails if it is not a volume plugin.
     pub async fn activate(&self, name: &str) -> Result<(), EngineError> {
         // Fail immediately for an unknown name.
         self.find(name).await?;
         self.wait_for(name).await.map(drop)
     }
 
-    /// Returns the names of the volume plugins as of the last [refresh](Self::refresh), including unresponsive ones.
+    /// Returns the names of the volume plugins as of the last [refresh](Self::refresh), including
+    /// unresponsive ones.
     pub fn volume_drivers(&self) -> Vec<String> {
         self.volume_plugins().iter().map(|plugin| plugin.name().to_owned()).collect()
     }
 
-    /// Scans the plugin directories, and activates new plugins in the background to learn their type.
+    /// Scans the plugin directories, and activates new plugins in the background to learn their
+    /// type.
     pub async fn refresh(&self) {
         if self.dirs.is_empty() {
             return;
@@ -118,7 +124,8 @@ impl Registry {
         }
     }
 
-    /// Sends a request to every volume plugin, and returns the errors of the plugins that are unusable.
+    /// Sends a request to every volume plugin, and returns the errors of the plugins that are
+    /// unusable.
     pub async fn check_health(&self) -> Vec<PluginError> {
         self.refresh().await;
         let plugins = self.volume_plugins();

@@ -12,7 +12,8 @@ pub struct RuntimeConfig {
     pub cdi_spec_dirs: Vec<PathBuf>,
     /// Limits for containers that do not specify them.
     pub default_ulimits: Vec<Ulimit>,
-    /// Size of `/dev/shm` in bytes for containers that do not specify one. `None` selects Docker's default.
+    /// Size of `/dev/shm` in bytes for containers that do not specify one. `None` selects Docker's
+    /// default.
     pub default_shm_size: Option<u64>,
     /// IPC mode of standalone containers that do not specify one.
     pub default_shm: SharedMemory,

@@ -3,7 +3,8 @@
 use nix::sys::signal::Signal;
 use swarm_image::excerpt;
 
-/// First and last real-time signal as glibc numbers them. Images and clients assume these numbers with any C library.
+/// First and last real-time signal as glibc numbers them. Images and clients assume these numbers
+/// with any C library.
 const RT_MIN: i32 = 34;
 const RT_MAX: i32 = 64;
 

@@ -50,30 +50,35 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     /// Driver of the anonymous volumes that the image declares. Defaults to `local` if empty.
     pub volume_driver: String,
-    /// Required copies of managed volumes, by volume name. The container cannot be created or started with any other copy.
+    /// Required copies of managed volumes, by volume name. The container cannot be created or
+    /// started with any other copy.
     pub volume_copies: BTreeMap<String, CopyId>,
-    /// Host paths that are masked if the container bind-mounts one of their parent directories. A file that is
-    /// bind-mounted directly remains visible.
+    /// Host paths that are masked if the container bind-mounts one of their parent directories. A
+    /// file that is bind-mounted directly remains visible.
     pub hidden: Vec<PathBuf>,
-    /// Secrets and configs. They are never written to disk, so they are omitted from the stored record.
+    /// Secrets and configs. They are never written to disk, so they are omitted from the stored
+    /// record.
     #[serde(skip)]
     pub files: Vec<SecretFile>,
-    /// Secret variables of a task, which override variables of the same name. Omitted from the stored record.
+    /// Secret variables of a task, which override variables of the same name. Omitted from the
+    /// stored record.
     #[serde(skip)]
     pub secret_env: SecretEnv,
     /// Initial value of the owner's metadata, which the record stores separately.
     #[serde(skip)]
     pub metadata: serde_json::Value,
     pub network: NetworkMode,
-    /// ID mappings of the container's user namespace. If set, the network namespace must be owned by a user namespace with
-    /// the same mappings.
+    /// ID mappings of the container's user namespace. If set, the network namespace must be owned
+    /// by a user namespace with the same mappings.
     pub users: Option<IdMap>,
-    /// Reason that the container has no user namespace although its owner prefers one. Only used for display.
+    /// Reason that the container has no user namespace although its owner prefers one. Only used
+    /// for display.
     pub userns_fallback: String,
     pub resources: Resources,
     pub cap_add: Vec<String>,
     pub cap_drop: Vec<String>,
-    /// Grants all capabilities and devices, and disables the seccomp filter and the masked and read-only paths.
+    /// Grants all capabilities and devices, and disables the seccomp filter and the masked and
+    /// read-only paths.
     pub privileged: bool,
     pub devices: Vec<Device>,
     /// CDI device names, such as `vendor.com/class=name`.
@@ -114,7 +119,8 @@ pub struct ContainerSpec {
     pub pre_stop: Vec<LifecycleHook>,
     /// Replaces the image's health check.
     pub healthcheck: Option<Healthcheck>,
-    /// Whether the health check also runs before its first interval has passed, until it succeeds. Those failures are ignored.
+    /// Whether the health check also runs before its first interval has passed, until it succeeds.
+    /// Those failures are ignored.
     pub eager_health_checks: bool,
     pub oom_score_adj: Option<i32>,
     pub log: LogLimits,
@@ -137,7 +143,8 @@ impl ContainerSpec {
     }
 }
 
-/// The component responsible for a container. No other component starts or removes the container automatically.
+/// The component responsible for a container. No other component starts or removes the container
+/// automatically.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Owner {
     /// A task container, managed by the agent and set up at creation.
@@ -145,8 +152,8 @@ pub enum Owner {
     Task,
     /// A standalone container. It is set up on every start, so it can be restarted.
     User,
-    /// The container of a managed plugin or an image scanner. It is set up when it starts, is not listed, emits no events,
-    /// and can be looked up only by its full ID.
+    /// The container of a managed plugin or an image scanner. It is set up when it starts, is not
+    /// listed, emits no events, and can be looked up only by its full ID.
     Plugin,
 }
 
@@ -211,7 +218,8 @@ impl std::fmt::Debug for SecretFile {
 /// Seccomp filter of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Seccomp {
-    /// The default filter, which also allows the system calls that match the container's capabilities.
+    /// The default filter, which also allows the system calls that match the container's
+    /// capabilities.
     #[default]
     Default,
     /// No filter.

@@ -101,8 +101,8 @@ pub struct ContainerState {
 }
 
 impl ContainerState {
-    /// Returns the labels if this is a task container. Labels of standalone containers are user-controlled and must not
-    /// be used to identify tasks.
+    /// Returns the labels if this is a task container. Labels of standalone containers are
+    /// user-controlled and must not be used to identify tasks.
     pub fn task_labels(&self) -> Option<&BTreeMap<String, String>> {
         (self.owner() == Owner::Task).then(|| self.labels())
     }
@@ -141,7 +141,8 @@ impl ContainerState {
         self.record.healthcheck.as_ref()
     }
 
-    /// Returns the health state that Docker reports, which is unhealthy once a container with a health check has exited.
+    /// Returns the health state that Docker reports, which is unhealthy once a container with a
+    /// health check has exited.
     pub fn reported_health(&self) -> HealthState {
         let has_exited = matches!(self.phase, Phase::Exited(_));
         if has_exited && self.healthcheck().is_some() {
@@ -162,7 +163,8 @@ impl ContainerState {
     }
 }
 
-/// Persistent container record (`record.json`), used to restore the container after a daemon restart.
+/// Persistent container record (`record.json`), used to restore the container after a daemon
+/// restart.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub id: String,
@@ -187,7 +189,8 @@ pub(crate) struct Record {
     pub stop_signal: i32,
     /// Opaque metadata stored by the container's owner.
     pub metadata: serde_json::Value,
-    /// Whether a standalone container has ever been set up. Until then, it has no shim and no exit status.
+    /// Whether a standalone container has ever been set up. Until then, it has no shim and no exit
+    /// status.
     pub was_set_up: bool,
 }
 

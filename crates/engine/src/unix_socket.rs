@@ -2,7 +2,8 @@
 
 use std::os::fd::{AsFd, AsRawFd};
 
-/// Returns whether the peer of a Unix stream socket has not yet read all data that was written to it.
+/// Returns whether the peer of a Unix stream socket has not yet read all data that was written to
+/// it.
 pub fn has_unread_output(socket: &impl AsFd) -> bool {
     let mut queued: libc::c_int = 0;
     // SAFETY: the request, also known as `SIOCOUTQ`, writes one integer to a valid address.

@@ -1,8 +1,9 @@
-//! Local volumes. Each volume has a directory `<root>/volumes/<name>` that contains its record and its data in `_data`.
+//! Local volumes. Each volume has a directory `<root>/volumes/<name>` that contains its record and
+//! its data in `_data`.
 //!
-//! A volume with driver options uses external storage (`device`), which is mounted while containers use the volume. The
-//! store tracks these containers and never removes a volume that is in use. The shim populates empty volumes from the
-//! image (`shim::setup::copy_up`).
+//! A volume with driver options uses external storage (`device`), which is mounted while containers
+//! use the volume. The store tracks these containers and never removes a volume that is in use. The
+//! shim populates empty volumes from the image (`shim::setup::copy_up`).
 
 mod copy;
 mod device;
@@ -53,8 +54,9 @@ pub struct VolumeStore {
     root: PathBuf,
     /// IDs of the containers that use each volume.
     containers_by_volume: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
-    /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These operations can be slow, so
-    /// never wait for one of these locks while holding `containers_by_volume`.
+    /// Per-volume locks, held while a volume is created, removed, mounted or unmounted. These
+    /// operations can be slow, so never wait for one of these locks while holding
+    /// `containers_by_volume`.
     locks: Arc<Mutex<BTreeMap<String, Arc<Mutex<()>>>>>,
     events: broadcast::Sender<VolumeEvent>,
     changes: watch::Sender<()>,
@@ -156,7 +158,8 @@ impl VolumeStore {
         self.changes.send_replace(());
     }
 
-    /// Creates a volume, or returns the existing one with this name. `driver` is empty, `local` or the name of a plugin.
+    /// Creates a volume, or returns the existing one with this name. `driver` is empty, `local` or
+    /// the name of a plugin.
     pub async fn create(
         &self,
         name: &str,
@@ -220,7 +223,8 @@ impl VolumeStore {
     pub(crate) fn remove_blocking(&self, name: &str) -> Result<(), EngineError> {
         let context = || EngineError::io(format!("remove volume {name}"));
         let (trash, driver) = {
-            // A container that requests this volume concurrently waits for the lock and gets a new volume.
+            // A container that requests this volume concurrently waits for the lock and gets a new
+            // volume.
             let lock = self.volume_lock(name);
             let _guard = lock.lock();
             let volume = self.load(name)?;
@@ -272,9 +276,9 @@ impl VolumeStore {
             .unwrap_or_default()
     }
 
-    /// Creates a volume if it does not exist. An existing volume with external storage is updated with the new options,
-    /// because no data is lost. A container must acquire the volume first to prevent concurrent removal. Performs
-    /// blocking I/O.
+    /// Creates a volume if it does not exist. An existing volume with external storage is updated
+    /// with the new options, because no data is lost. A container must acquire the volume first to
+    /// prevent concurrent removal. Performs blocking I/O.
     pub(crate) fn ensure_exists(
         &self,
         name: &str,
@@ -330,15 +334,17 @@ impl VolumeStore {
         Ok(volume)
     }
 
-    /// Writes the volume record and unmounts any filesystem that was mounted with the previous options.
+    /// Writes the volume record and unmounts any filesystem that was mounted with the previous
+    /// options.
     fn write(&self, volume: &Volume) -> std::io::Result<()> {
         fs::create_dir_all(&volume.mountpoint)?;
         device::unmount(&volume.mountpoint)?;
         record::write(&self.root.join(&volume.name), volume)
     }
 
-    /// Mounts the volume if necessary and returns its mount source. The caller must have acquired the volume. For a
-    /// network filesystem, this blocks until the server responds or the kernel times out.
+    /// Mounts the volume if necessary and returns its mount source. The caller must have acquired
+    /// the volume. For a network filesystem, this blocks until the server responds or the kernel
+    /// times out.
     pub(crate) fn mount_source(&self, volume: &Volume) -> Result<MountSource, EngineError> {
         let mount_error = |error: StorageError| EngineError::VolumeMount {
             volume: volume.name.clone(),
@@ -388,8 +394,8 @@ impl VolumeStore {
         })
     }
 
-    /// Records that a container uses the volume, which prevents its removal. The caller must have [checked](check_name)
-    /// the name.
+    /// Records that a container uses the volume, which prevents its removal. The caller must have
+    /// [checked](check_name) the name.
     pub(crate) fn acquire(&self, name: &str, container: &str) {
         self.containers_by_volume
             .lock()
@@ -439,7 +445,8 @@ impl VolumeStore {
     }
 }
 
-/// Completes removals that were interrupted by a crash. Runs in a background thread because it can be slow.
+/// Completes removals that were interrupted by a crash. Runs in a background thread because it can
+/// be slow.
 fn finish_removals(root: &Path) -> std::io::Result<()> {
     let mut dirs = Vec::new();
     for entry in fs::read_dir(root)? {

@@ -1,8 +1,9 @@
-//! Benchmarks connections through a virtual IP against direct connections to its backend, measuring new connections per
-//! second and round-trip time on an established connection.
+//! Benchmarks connections through a virtual IP against direct connections to its backend, measuring
+//! new connections per second and round-trip time on an established connection.
 //!
-//! Uses two hosts simulated with network namespaces, with the client on either the server's host or the other host.
-//! Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`. Requires root.
+//! Uses two hosts simulated with network namespaces, with the client on either the server's host or
+//! the other host. Prints one tab-separated line per metric (name, unit, values) for
+//! `cargo xtask bench net`. Requires root.
 
 #[allow(dead_code, reason = "each example uses only part of the module")]
 #[path = "bed/hosts.rs"]
@@ -18,13 +19,15 @@ use swarm_overlay_net::{Balance, Vip};
 
 use crate::bed::{BenchResult, Testbed, address, create_container, table};
 
-/// Number of rounds. Direct and VIP measurements are interleaved because machine performance varies over time.
+/// Number of rounds. Direct and VIP measurements are interleaved because machine performance varies
+/// over time.
 const ROUNDS: usize = 7;
 /// Connections per round, chosen so that all rounds fit in the conntrack table of one namespace.
 const CONNECTIONS: usize = 4000;
 const ROUND_TRIPS: usize = 8000;
 const NETWORK: u8 = 9;
-/// Last octet of each container address. The remote client runs on a different host than the server.
+/// Last octet of each container address. The remote client runs on a different host than the
+/// server.
 const SERVER_OCTET: u8 = 11;
 const REMOTE_CLIENT_OCTET: u8 = 10;
 const LOCAL_CLIENT_OCTET: u8 = 12;
@@ -106,7 +109,8 @@ fn median_rtt(target: SocketAddr) -> io::Result<f64> {
     Ok(times[ROUND_TRIPS / 2])
 }
 
-/// Creates the server and returns two client namespaces: one on the other node and one on the server's node.
+/// Creates the server and returns two client namespaces: one on the other node and one on the
+/// server's node.
 async fn create_clients(testbed: &Testbed) -> BenchResult<[NetNs; 2]> {
     for (number, remote) in
         [&[SERVER_OCTET, LOCAL_CLIENT_OCTET][..], &[REMOTE_CLIENT_OCTET]].into_iter().enumerate()

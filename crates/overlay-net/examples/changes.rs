@@ -1,7 +1,8 @@
-//! Benchmarks data plane updates on a network with 1,000 services: adding an endpoint and adding a container. Also
-//! detects stalls when a client opens many short-lived connections to a virtual IP.
+//! Benchmarks data plane updates on a network with 1,000 services: adding an endpoint and adding a
+//! container. Also detects stalls when a client opens many short-lived connections to a virtual IP.
 //!
-//! Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`. Requires root.
+//! Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`.
+//! Requires root.
 
 use std::error::Error;
 use std::io::{self, Read, Write};
@@ -121,7 +122,8 @@ async fn create_container(node: &NodeNet, number: u32) -> BenchResult<()> {
     Ok(())
 }
 
-/// Returns the duration of each connection in milliseconds, from connect until the server closes it.
+/// Returns the duration of each connection in milliseconds, from connect until the server closes
+/// it.
 fn time_connections(target: SocketAddr) -> io::Result<Vec<f64>> {
     let mut times = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {

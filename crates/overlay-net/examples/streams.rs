@@ -1,10 +1,11 @@
-//! Benchmarks single-stream TCP throughput between two hosts over the bare link, an unencrypted network, an encrypted
-//! network, kernel VXLAN with a bridge on each host, and `wireguard-go` if installed. Also computes the upper bound for
-//! an encrypted network, assuming no overhead beyond kernel VXLAN and the cipher.
+//! Benchmarks single-stream TCP throughput between two hosts over the bare link, an unencrypted
+//! network, an encrypted network, kernel VXLAN with a bridge on each host, and `wireguard-go` if
+//! installed. Also computes the upper bound for an encrypted network, assuming no overhead beyond
+//! kernel VXLAN and the cipher.
 //!
-//! Measurements are interleaved because machine performance varies over time. The hosts are network namespaces that
-//! share the machine's CPUs. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench net`.
-//! Requires root.
+//! Measurements are interleaved because machine performance varies over time. The hosts are network
+//! namespaces that share the machine's CPUs. Prints one tab-separated line per metric (name, unit,
+//! values) for `cargo xtask bench net`. Requires root.
 
 #[path = "bed/hosts.rs"]
 mod bed;
@@ -34,14 +35,14 @@ use crate::bed::{BenchResult, Testbed, address, create_container, table, underla
 
 /// Number of rounds. Many short rounds compensate for varying machine performance.
 const ROUNDS: usize = 15;
-/// Number of sequential streams per round. A stream's ports determine the CPU that handles its packets, which affects
-/// throughput.
+/// Number of sequential streams per round. A stream's ports determine the CPU that handles its
+/// packets, which affects throughput.
 const STREAMS: usize = 4;
 /// Duration of each stream. Data sent during `WARM_UP`, while the window grows, is excluded.
 const STREAM_DURATION: Duration = Duration::from_millis(400);
 const WARM_UP: Duration = Duration::from_millis(100);
-/// TCP congestion control algorithm, set to the Linux default. With a pacing algorithm, the benchmark would measure the
-/// algorithm's bandwidth estimate.
+/// TCP congestion control algorithm, set to the Linux default. With a pacing algorithm, the
+/// benchmark would measure the algorithm's bandwidth estimate.
 const CONGESTION_CONTROL: &str = "cubic";
 const PORT: u16 = 5001;
 const CHUNK_SIZE: usize = 128 << 10;
@@ -128,7 +129,8 @@ fn report(paths: &[TestPath], cipher_samples: &[f64]) {
     print_metric("one stream, encrypted network : upper bound", "", &ratios);
 }
 
-/// Returns the combined encrypt-and-decrypt throughput in Gbit/s when both CPUs shared by the hosts run only the cipher.
+/// Returns the combined encrypt-and-decrypt throughput in Gbit/s when both CPUs shared by the hosts
+/// run only the cipher.
 fn cipher_throughput() -> f64 {
     let threads = [(); 2].map(|()| thread::spawn(|| cipher::measure_throughput(STREAM_DURATION)));
     threads.into_iter().filter_map(|thread| thread.join().ok()).sum::<f64>() / 1e9

@@ -1,5 +1,5 @@
-//! Tracks the kernel objects changed by applying a table. Applying a table is idempotent, so any change during a reapply
-//! is a repair of an external modification.
+//! Tracks the kernel objects changed by applying a table. Applying a table is idempotent, so any
+//! change during a reapply is a repair of an external modification.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -94,8 +94,8 @@ impl Changes {
         self.repairs.push(Change { kind, name: name.to_string() });
     }
 
-    /// Records a ruleset update. `before` is the table state prior to the update. The update counts as a repair only if
-    /// the table was modified externally.
+    /// Records a ruleset update. `before` is the table state prior to the update. The update counts
+    /// as a repair only if the table was modified externally.
     pub fn record_rules(&mut self, before: TableState) {
         match before {
             TableState::Changed(objects) => {

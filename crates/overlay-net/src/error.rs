@@ -25,8 +25,8 @@ pub enum NetError {
         /// Name of the kernel's build option, without its prefix.
         option: String,
     },
-    /// The cluster secret is not available yet. Secrets are never stored on disk, so after a reboot encrypted networks
-    /// must wait for the managers.
+    /// The cluster secret is not available yet. Secrets are never stored on disk, so after a reboot
+    /// encrypted networks must wait for the managers.
     #[error(
         "network {0} is encrypted, but this node has not received the cluster secret from the \
          managers yet"

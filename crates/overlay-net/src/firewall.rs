@@ -1,7 +1,9 @@
-//! Lets container traffic through the host's firewall, and reports the traffic that it still blocks.
+//! Lets container traffic through the host's firewall, and reports the traffic that it still
+//! blocks.
 //!
-//! A packet must pass every base chain on a hook, so accepting it in this crate's table does not override another table.
-//! The accept rules are therefore added to the tables that drop forwarded packets. See `docs/design/networking.md`.
+//! A packet must pass every base chain on a hook, so accepting it in this crate's table does not
+//! override another table. The accept rules are therefore added to the tables that drop forwarded
+//! packets. See `docs/design/networking.md`.
 //!
 //! - `plan`: decides what to change; `report`: finds blocked traffic. Both are pure.
 //! - `nftables`, `program`: make the changes through netlink or the firewall's own program.
@@ -30,12 +32,14 @@ use crate::netlink::message::Socket;
 
 /// Chain with the accept rules.
 const FORWARD_CHAIN: &str = "SWARMD-FORWARD";
-/// Chain for the administrator's rules. It is evaluated before the accept rules and is never modified.
+/// Chain for the administrator's rules. It is evaluated before the accept rules and is never
+/// modified.
 const USER_CHAIN: &str = "SWARMD-USER";
-/// Docker's chain that drops packets to its bridges. Before version 28, Docker applies it only to its own containers, and
-/// relies on the drop policy for all other senders.
+/// Docker's chain that drops packets to its bridges. Before version 28, Docker applies it only to
+/// its own containers, and relies on the drop policy for all other senders.
 const DOCKER_ISOLATION_CHAIN: &str = "DOCKER-ISOLATION-STAGE-2";
-/// Name of firewalld's table, and prefix of the tables that it uses while reloading or in panic mode.
+/// Name of firewalld's table, and prefix of the tables that it uses while reloading or in panic
+/// mode.
 const FIREWALLD_TABLE: &str = "firewalld";
 /// The firewalld zone of the uplinks.
 const FIREWALLD_ZONE: &str = "swarmd";
@@ -85,7 +89,8 @@ impl HostFirewall {
         self.nftables_tables.iter().chain(&self.legacy_table)
     }
 
-    /// Adds, repairs or removes the accept rules. A change that fails is logged, and [`blocks`] reports its effect.
+    /// Adds, repairs or removes the accept rules. A change that fails is logged, and [`blocks`]
+    /// reports its effect.
     pub async fn reconcile(&mut self, forwarding: &Forwarding) -> Result<Changes> {
         let mut changes = Changes::default();
         self.was_needed |= forwarding.is_needed;
@@ -150,8 +155,8 @@ impl HostFirewall {
                 program::create_zone(&self.ns).await
             }
             Action::LeaveZone => {
-                // Removed first, because the commands fail if the administrator has already changed the zones.
-                // The marker does not exist if the zone predates the last boot.
+                // Removed first, because the commands fail if the administrator has already changed
+                // the zones. The marker does not exist if the zone predates the last boot.
                 let _ = tokio::fs::remove_file(marker).await;
                 program::leave_zones(&self.ns).await
             }
@@ -175,7 +180,8 @@ impl HostFirewall {
         let known = self.generation;
         let read = move || -> std::io::Result<_> {
             let socket = socket.lock();
-            // Read first, so that the next call detects a transaction that is committed during the dump.
+            // Read first, so that the next call detects a transaction that is committed during the
+            // dump.
             let generation = read_generation(&socket)?;
             let tables = if known == Some(generation) {
                 None

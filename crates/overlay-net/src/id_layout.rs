@@ -1,5 +1,5 @@
-//! The host IDs of container user namespaces (ADR 26). Each container reserves a range of 65,536 host IDs, and its root user
-//! always maps to a reserved range.
+//! The host IDs of container user namespaces (ADR 26). Each container reserves a range of 65,536
+//! host IDs, and its root user always maps to a reserved range.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of IDs per range. Also the first ID above those of local accounts.
 const RANGE_SIZE: u32 = 1 << 16;
-/// Host IDs reserved for containers. They are above the default ranges of SSSD, FreeIPA, `useradd` and systemd-nspawn, and
-/// below 2^31, because devpts rejects larger group IDs on older kernels.
+/// Host IDs reserved for containers. They are above the default ranges of SSSD, FreeIPA, `useradd`
+/// and systemd-nspawn, and below 2^31, because devpts rejects larger group IDs on older kernels.
 const POOL: Range<u32> = 0x7800_0000..0x7d00_0000;
 /// First ID that is negative as a signed integer. Hosts do not use such IDs for accounts.
 const UPPER_HALF: u32 = 1 << 31;
@@ -18,11 +18,13 @@ const UPPER_HALF: u32 = 1 << 31;
 /// The container IDs that are equal to the host's IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HostIds {
-    /// None. IDs from 65,536 to 2^31 - 1 map to the upper half of the ID space. Reserved and larger IDs are not mapped.
+    /// None. IDs from 65,536 to 2^31 - 1 map to the upper half of the ID space. Reserved and larger
+    /// IDs are not mapped.
     None,
     /// All user and group IDs above 65,535, except for the reserved ones.
     High,
-    /// Like `High`, and also user IDs from 1 to 65,535, so that peer credentials on Unix sockets match the host's.
+    /// Like `High`, and also user IDs from 1 to 65,535, so that peer credentials on Unix sockets
+    /// match the host's.
     HighAndUsers,
 }
 
@@ -34,8 +36,8 @@ pub struct UsernsConfig {
     pub group: Option<String>,
 }
 
-/// The ID mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID in the container, the
-/// first ID on the host, and the number of IDs.
+/// The ID mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first
+/// ID in the container, the first ID on the host, and the number of IDs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IdMappings {
     pub uids: Vec<[u32; 3]>,
@@ -67,7 +69,8 @@ impl IdLayout {
         let above_pool = identity(POOL.end..u32::MAX);
 
         let gids = match self.config.host_ids {
-            // A container that could give a volume a reserved owner would force its other users into the host user namespace.
+            // A container that could give a volume a reserved owner would force its other users
+            // into the host user namespace.
             HostIds::None => {
                 vec![low, shifted(RANGE_SIZE..POOL.start), shifted(POOL.end..UPPER_HALF)]
             }
@@ -94,8 +97,8 @@ fn shifted(ids: Range<u32>) -> [u32; 3] {
     [ids.start, UPPER_HALF + ids.start - RANGE_SIZE, ids.end - ids.start]
 }
 
-/// Returns the first ID of an unused range. The search starts at an offset derived from the container `id`, so that a
-/// released range is not immediately reused.
+/// Returns the first ID of an unused range. The search starts at an offset derived from the
+/// container `id`, so that a released range is not immediately reused.
 pub(crate) fn find_free_range(in_use: &BTreeSet<u32>, id: &str) -> Option<u32> {
     let ranges = (POOL.end - POOL.start) / RANGE_SIZE;
     let mut hasher = DefaultHasher::new();

@@ -1,4 +1,5 @@
-//! Linux kernel interfaces other than netlink: namespaces, sysctls, devices and special socket types.
+//! Linux kernel interfaces other than netlink: namespaces, sysctls, devices and special socket
+//! types.
 
 pub mod capture;
 pub(crate) mod mount;

@@ -1,4 +1,5 @@
-//! LAN networks: macvlan and ipvlan networks, whose containers are attached directly to a host interface.
+//! LAN networks: macvlan and ipvlan networks, whose containers are attached directly to a host
+//! interface.
 
 use std::collections::BTreeMap;
 
@@ -64,13 +65,14 @@ impl LanKind {
         matches!(self, Self::Macvlan(mode) if mode != MacvlanMode::Passthru)
     }
 
-    /// Returns whether containers reach other subnets through a gateway, rather than through the host's routes.
+    /// Returns whether containers reach other subnets through a gateway, rather than through the
+    /// host's routes.
     pub fn uses_gateway(self) -> bool {
         !matches!(self, Self::Ipvlan(IpvlanMode::L3 | IpvlanMode::L3s, _))
     }
 
-    /// Returns whether interfaces of both kinds can use one parent. The kernel stores the ipvlan mode per parent, so a
-    /// new interface would change the mode of the existing ones.
+    /// Returns whether interfaces of both kinds can use one parent. The kernel stores the ipvlan
+    /// mode per parent, so a new interface would change the mode of the existing ones.
     pub fn can_share_parent(self, other: Self) -> bool {
         match self {
             Self::Macvlan(_) => self.has_own_mac() && other.has_own_mac(),
@@ -88,7 +90,8 @@ pub struct LanOptions {
 }
 
 impl LanOptions {
-    /// Parses the options of `driver`. Returns `None` if it is not a LAN driver. As in Docker, unknown keys are ignored.
+    /// Parses the options of `driver`. Returns `None` if it is not a LAN driver. As in Docker,
+    /// unknown keys are ignored.
     pub fn parse(driver: &str, options: &BTreeMap<String, String>) -> Result<Option<Self>> {
         let kind = match driver {
             "macvlan" => {
@@ -145,7 +148,8 @@ fn choose<T: Copy>(
     }
 }
 
-/// Splits the name of an 802.1Q subinterface, such as `eth0.10`, into its base interface and VLAN ID.
+/// Splits the name of an 802.1Q subinterface, such as `eth0.10`, into its base interface and VLAN
+/// ID.
 pub(crate) fn parse_vlan(name: &str) -> Result<Option<(&str, u16)>> {
     let Some((base, id)) = name.rsplit_once('.') else { return Ok(None) };
     match id.parse() {

@@ -1,23 +1,28 @@
-//! Node data plane: network namespaces, links, VXLAN in L3 mode, virtual IPs and published ports. The crate is
-//! independent of clusters, services and tasks; callers provide the desired state of each network. It is the only crate
-//! that uses netlink.
+//! Node data plane: network namespaces, links, VXLAN in L3 mode, virtual IPs and published ports.
+//! The crate is independent of clusters, services and tasks; callers provide the desired state of
+//! each network. It is the only crate that uses netlink.
 //!
-//! A container's `eth0` is a veth with its peer in the network's namespace on the same node. That namespace forwards
-//! packets using /32 routes: to a local container, to another node through the VXLAN device (for encrypted networks, a
-//! TAP device served by `swarmd-wireguard`), or to the host namespace through the uplink. Virtual IPs are translated on
-//! entry to the network's namespace. Published ports are translated in the host namespace and again in the network's
-//! namespace. Replies return through the node that received the request, which preserves the client's source address.
+//! A container's `eth0` is a veth with its peer in the network's namespace on the same node. That
+//! namespace forwards packets using /32 routes: to a local container, to another node through the
+//! VXLAN device (for encrypted networks, a TAP device served by `swarmd-wireguard`), or to the host
+//! namespace through the uplink. Virtual IPs are translated on entry to the network's namespace.
+//! Published ports are translated in the host namespace and again in the network's namespace.
+//! Replies return through the node that received the request, which preserves the client's source
+//! address.
 //!
-//! Networks cannot conflict with each other or with host networks, even if their subnets overlap: the host namespace
-//! only contains the link-local uplink addresses, which are unique per node.
+//! Networks cannot conflict with each other or with host networks, even if their subnets overlap:
+//! the host namespace only contains the link-local uplink addresses, which are unique per node.
 //!
-//! - `node`: the entry point, [`NodeNet`]; `table`, `lan`, `link_options`, `port_range`: the input types.
-//! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and containers.
+//! - `node`: the entry point, [`NodeNet`]; `table`, `lan`, `link_options`, `port_range`: the input
+//!   types.
+//! - `network`: a single network on this node; `rules`: nftables rules for networks, the host and
+//!   containers.
 //! - `firewall`: accept rules in the host's firewall.
 //! - `tunnel`: the process for encrypted networks; `probe`: connectivity checks between nodes.
 //! - `netfilter`, [`netlink`], [`kernel`]: Linux kernel interfaces.
 //! - `id_layout`: the host IDs of container user namespaces.
-//! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created objects.
+//! - `record`: state persisted across restarts; `naming`, `uplink`: names and addresses of created
+//!   objects.
 
 mod change;
 mod error;

@@ -11,7 +11,8 @@ const MAX_LINK_NAME_LEN: usize = 15;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UplinkOptions {
-    /// Alternative name of the host-side interface. The primary name is fixed because the host rules match on it.
+    /// Alternative name of the host-side interface. The primary name is fixed because the host
+    /// rules match on it.
     pub alt_name: Option<String>,
     /// MTU in bytes, or `None` for the kernel default.
     pub mtu: Option<u32>,
@@ -36,7 +37,8 @@ pub enum Egress {
 #[serde(default)]
 pub struct InterfaceOptions {
     pub name: InterfaceName,
-    /// The interface with the highest priority carries the default route. Among equals, the first one does.
+    /// The interface with the highest priority carries the default route. Among equals, the first
+    /// one does.
     pub gateway_priority: i32,
     pub sysctls: Vec<InterfaceSysctl>,
 }

@@ -1,5 +1,5 @@
-//! Computes the difference between two ordered maps. Tables with thousands of entries typically change by one endpoint
-//! at a time, so a merge walk is cheaper than a lookup per key.
+//! Computes the difference between two ordered maps. Tables with thousands of entries typically
+//! change by one endpoint at a time, so a merge walk is cheaper than a lookup per key.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Link names and MAC addresses. Both are derived deterministically from IDs, so objects left behind by a crash can be
-//! identified.
+//! Link names and MAC addresses. Both are derived deterministically from IDs, so objects left
+//! behind by a crash can be identified.
 
 use std::hash::Hasher;
 use std::net::Ipv4Addr;
@@ -17,7 +17,8 @@ pub(crate) const UPLINK_PEER: &str = "up0";
 pub(crate) const VETH_PREFIX: &str = "c";
 /// Name prefix of links inside a container's namespace.
 pub(crate) const ETH_PREFIX: &str = "eth";
-/// MAC address of the network side of every container link, so that all links appear as a single router.
+/// MAC address of the network side of every container link, so that all links appear as a single
+/// router.
 pub(crate) const ROUTER_MAC: Mac = [0x02, 0x53, 0x57, 0x41, 0x52, 0x4d];
 
 /// Returns the name of the host side of a network's uplink.
@@ -59,8 +60,8 @@ pub(crate) fn node_mac(node_address: Ipv4Addr) -> Mac {
     [0x02, 0x53, a, b, c, d]
 }
 
-/// Returns a hash of 12 hex digits, which fits in a link name with the longest prefix. The hash must remain stable
-/// across versions.
+/// Returns a hash of 12 hex digits, which fits in a link name with the longest prefix. The hash
+/// must remain stable across versions.
 fn short_hash(parts: &[&str]) -> String {
     let mut hasher = FnvHasher::default();
     for part in parts {

@@ -1,6 +1,6 @@
-//! Netfilter access for one namespace: nftables and connection tracking. This module only encodes rules; the `rules`
-//! module defines them. See `docs/adr/0027-nftables-encoder.md` for why the encoding is implemented
-//! here.
+//! Netfilter access for one namespace: nftables and connection tracking. This module only encodes
+//! rules; the `rules` module defines them. See `docs/adr/0027-nftables-encoder.md` for why the
+//! encoding is implemented here.
 //!
 //! - [`nftables`]: commits transactions to this crate's table and detects external changes.
 //! - [`batch`], [`rule`]: transaction message encoding.
@@ -15,5 +15,6 @@ pub(crate) mod nftables;
 pub(crate) mod rule;
 mod uapi;
 
-/// Name of the table in every managed namespace, in family `ip` and, for IPv6-enabled networks, `ip6`.
+/// Name of the table in every managed namespace, in family `ip` and, for IPv6-enabled networks,
+/// `ip6`.
 const TABLE: &str = "swarmd";

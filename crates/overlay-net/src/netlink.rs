@@ -1,5 +1,5 @@
-//! Netlink access: links, addresses and routes (`link`), socket diagnostics (`sock_diag`), change notifications (`watch`) and
-//! low-level message encoding (`message`).
+//! Netlink access: links, addresses and routes (`link`), socket diagnostics (`sock_diag`), change
+//! notifications (`watch`) and low-level message encoding (`message`).
 
 pub mod link;
 pub(crate) mod message;

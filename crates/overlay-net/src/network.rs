@@ -1,4 +1,5 @@
-//! Node-local state of a network: its namespace, links to other nodes and the host, routes and nftables rules.
+//! Node-local state of a network: its namespace, links to other nodes and the host, routes and
+//! nftables rules.
 
 mod interfaces;
 mod ipv4;
@@ -39,7 +40,8 @@ use crate::table::{Attachment, NetworkTable};
 use crate::tunnel::LocalEndpoint;
 use crate::uplink;
 
-/// Maximum number of attempts to create a VXLAN device. The previous device lingers briefly after its namespace is destroyed.
+/// Maximum number of attempts to create a VXLAN device. The previous device lingers briefly after
+/// its namespace is destroyed.
 const VXLAN_MAX_ATTEMPTS: u32 = 30;
 const VXLAN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -101,7 +103,8 @@ impl Network {
 
         if is_new {
             links.set_up("lo").await?;
-            // The tunnel process already distributes packets across its threads, so RPS would only add overhead.
+            // The tunnel process already distributes packets across its threads, so RPS would only
+            // add overhead.
             if !record.encrypted {
                 rps::enable_rps(&ns).await?;
             }
@@ -125,8 +128,8 @@ impl Network {
         self.links.ns()
     }
 
-    /// Reconciles the kernel's links, addresses and routing with `table`. Stale entries are left for
-    /// [`Network::remove_replaced`].
+    /// Reconciles the kernel's links, addresses and routing with `table`. Stale entries are left
+    /// for [`Network::remove_replaced`].
     pub async fn reconcile(
         &mut self,
         host: &Host,
@@ -185,8 +188,9 @@ impl Network {
         interfaces
     }
 
-    /// Adds the routing that `table` requires, assuming that links and addresses are already correct. Stale entries are
-    /// left for [`Network::remove_replaced`], because they must remain until no rule directs traffic to them.
+    /// Adds the routing that `table` requires, assuming that links and addresses are already
+    /// correct. Stale entries are left for [`Network::remove_replaced`], because they must remain
+    /// until no rule directs traffic to them.
     pub async fn update_routing(
         &mut self,
         table: &NetworkTable,
@@ -205,8 +209,8 @@ impl Network {
         Ok((KernelState { interfaces, routing }, replaced))
     }
 
-    /// Starts or updates the responder for probes from other nodes. Containers do not depend on it, so a failure is only
-    /// retried with the next table.
+    /// Starts or updates the responder for probes from other nodes. Containers do not depend on it,
+    /// so a failure is only retried with the next table.
     async fn update_echo_server(&mut self, table: &NetworkTable) {
         let address = self.record.node_address;
         if self.record.vni != 0
@@ -226,7 +230,8 @@ impl Network {
         }
     }
 
-    /// Applies the nftables rules. Sends only the delta from the previous rules, unless another process has modified them.
+    /// Applies the nftables rules. Sends only the delta from the previous rules, unless another
+    /// process has modified them.
     pub async fn set_rules(&mut self, rules: NetworkRules, changes: &mut Changes) -> Result<()> {
         let state = self.nftables.check_table().await?;
         let batch = match (&self.rules, &state) {
@@ -245,7 +250,8 @@ impl Network {
         Ok(())
     }
 
-    /// Restores the namespace's sysctls that differ from the expected values and returns their names.
+    /// Restores the namespace's sysctls that differ from the expected values and returns their
+    /// names.
     pub async fn restore_sysctls(&self) -> Result<Vec<String>> {
         let mut settings = sysctl::network_settings(self.record.ipv6.is_some());
         if self.record.vni != 0 {
@@ -257,7 +263,8 @@ impl Network {
         sysctl::restore(self.ns(), settings).await
     }
 
-    /// Returns whether the last apply succeeded and no process has modified the rules since their snapshot.
+    /// Returns whether the last apply succeeded and no process has modified the rules since their
+    /// snapshot.
     pub fn is_applied(&self) -> bool {
         self.kernel_state.is_some() && self.nftables.is_unchanged()
     }
@@ -277,7 +284,8 @@ impl Network {
         Ok(())
     }
 
-    /// Deletes the links and then the namespace. The links would otherwise briefly outlive the namespace.
+    /// Deletes the links and then the namespace. The links would otherwise briefly outlive the
+    /// namespace.
     pub async fn remove(self, host: &Host, pin: &Path) -> Result<()> {
         host.links.delete(&naming::uplink(&self.record.id)).await?;
         for link in self.links.list().await? {
@@ -288,7 +296,8 @@ impl Network {
         netns::delete(pin)
     }
 
-    /// Returns the backends of the previous table that are neither backends nor containers in `table`.
+    /// Returns the backends of the previous table that are neither backends nor containers in
+    /// `table`.
     fn removed_backends(&self, table: &NetworkTable, interfaces: &Interfaces) -> Vec<Ipv4Addr> {
         let Some(previous_table) = &self.table else { return vec![] };
 
@@ -303,7 +312,8 @@ impl Network {
         removed
     }
 
-    /// Creates or repairs the trunk (the VXLAN or TAP link to other nodes) and the uplink to the host.
+    /// Creates or repairs the trunk (the VXLAN or TAP link to other nodes) and the uplink to the
+    /// host.
     async fn ensure_trunks(
         &self,
         host: &Host,
@@ -346,7 +356,8 @@ impl Network {
         Ok(())
     }
 
-    /// Returns whether `link` is this network's link to other nodes and is configured correctly, ignoring the MTU.
+    /// Returns whether `link` is this network's link to other nodes and is configured correctly,
+    /// ignoring the MTU.
     fn is_trunk_valid(&self, link: &Link, host: &Host) -> bool {
         let is_expected_kind = if self.record.encrypted {
             link.is_tap
@@ -368,7 +379,8 @@ impl Network {
         }
     }
 
-    /// Creates the TAP device of an encrypted network. The device forwards packets only while `swarmd-wireguard` has it open.
+    /// Creates the TAP device of an encrypted network. The device forwards packets only while
+    /// `swarmd-wireguard` has it open.
     async fn add_tap(&self) -> Result<()> {
         let name = naming::vxlan(self.record.vni);
         let device = name.clone();

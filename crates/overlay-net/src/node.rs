@@ -1,11 +1,12 @@
-//! A node's data plane: networks and published ports. Changes are applied one at a time, because the kernel serializes
-//! link changes anyway.
+//! A node's data plane: networks and published ports. Changes are applied one at a time, because
+//! the kernel serializes link changes anyway.
 //!
 //! - `restore`: opens the data plane and restores the state left by a previous daemon.
 //! - `sandbox`: container network namespaces; `namespace`: their creation.
 //! - `attach`: connects and disconnects running containers.
 //! - `lan_link`: attachments to macvlan and ipvlan networks; `lan_parent`: their host interfaces.
-//! - `host_ports`: host ports that forward to a single container; `port_allocator`: their selection.
+//! - `host_ports`: host ports that forward to a single container; `port_allocator`: their
+//!   selection.
 //! - `host_rules`: the nftables rules of the host namespace.
 //! - `sockets`: sockets inside container namespaces.
 //! - `mesh`: peer nodes and encrypted networks.
@@ -69,9 +70,11 @@ pub const VXLAN_PORT: u16 = 4789;
 /// Data plane configuration for a node.
 #[derive(Clone, Debug)]
 pub struct NetConfig {
-    /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is cleared on reboot.
+    /// Directory for namespace pins and records (`<run_dir>/net`). Must be on a filesystem that is
+    /// cleared on reboot.
     pub run_dir: PathBuf,
-    /// This node's data-path address, which must be assigned to a host link. A loopback address if the node is not in a cluster.
+    /// This node's data-path address, which must be assigned to a host link. A loopback address if
+    /// the node is not in a cluster.
     pub data_path_address: IpAddr,
     /// VXLAN UDP port, usually [`VXLAN_PORT`]. Must be the same on all nodes.
     pub vxlan_port: u16,
@@ -143,12 +146,13 @@ enum Baseline {
 #[derive(Debug)]
 struct SandboxState {
     record: SandboxRecord,
-    /// Open namespace handle, retained so that the namespace can be pinned again. `None` until the namespace is created.
+    /// Open namespace handle, retained so that the namespace can be pinned again. `None` until the
+    /// namespace is created.
     ns: Option<NetNs>,
     /// Whether this daemon has fully created or verified the sandbox.
     ready: bool,
-    /// Subnets that the container has routes to, keyed by network ID. A network has no entry if a previous daemon
-    /// created its routes.
+    /// Subnets that the container has routes to, keyed by network ID. A network has no entry if a
+    /// previous daemon created its routes.
     routed_subnets: BTreeMap<String, Vec<Ipv4Net>>,
     reservations: Vec<Reservation>,
     /// Validity of the last repair.
@@ -172,9 +176,9 @@ impl SandboxState {
 impl NodeNet {
     /// Reconciles a network's namespace, links, routes and rules on this node with `table`.
     ///
-    /// If the previous table was applied successfully, only the difference is applied, and external modifications are
-    /// left for [`NodeNet::repair`]. Connections to endpoints that are no longer listed are terminated. All other
-    /// connections are preserved.
+    /// If the previous table was applied successfully, only the difference is applied, and external
+    /// modifications are left for [`NodeNet::repair`]. Connections to endpoints that are no longer
+    /// listed are terminated. All other connections are preserved.
     pub async fn apply(&self, table: NetworkTable) -> Result<ApplyResult> {
         table.validate()?;
         let table = Arc::new(table);
@@ -201,7 +205,8 @@ impl NodeNet {
         baseline: Baseline,
         changes: &mut Changes,
     ) -> Result<()> {
-        // Take the cached state, so that the next apply reads from the kernel if any later step fails.
+        // Take the cached state, so that the next apply reads from the kernel if any later step
+        // fails.
         let cached =
             state.networks.get_mut(&table.id).and_then(|network| network.kernel_state.take());
         let is_unchanged = self.open_network(state, table, changes).await?;
@@ -273,7 +278,8 @@ impl NodeNet {
         Ok(reconciled)
     }
 
-    /// Removes a network and all of its resources, if it exists. Returns [`NetError::NetworkInUse`] if a sandbox is attached.
+    /// Removes a network and all of its resources, if it exists. Returns [`NetError::NetworkInUse`]
+    /// if a sandbox is attached.
     pub async fn remove_network(&self, network_id: &str) -> Result<()> {
         validate_id("network", network_id)?;
         self.wait_for_network_deletions(network_id).await;
@@ -317,7 +323,8 @@ impl NodeNet {
         conntrack.list_in_flight().await
     }
 
-    /// Opens the namespace of a network, if it exists. Does not wait for changes that are being applied.
+    /// Opens the namespace of a network, if it exists. Does not wait for changes that are being
+    /// applied.
     pub fn network_namespace(&self, network_id: &str) -> Option<NetNs> {
         validate_id("network", network_id).ok()?;
         let pin = self.inner.records.network_pin(network_id);
@@ -326,7 +333,8 @@ impl NodeNet {
         crate::kernel::netns::is_pinned(&pin).then_some(ns)
     }
 
-    /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no backends.
+    /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no
+    /// backends.
     pub async fn set_ingress(&self, mut ports: Vec<IngressPort>) -> Result<()> {
         ports.sort_unstable();
         ports.dedup();
@@ -365,7 +373,8 @@ impl NodeNet {
         self.inner.underlay.mtu(&self.inner.host.links).await
     }
 
-    /// Waits for all pending sandbox deletions. If the process exits first, the next daemon deletes the sandboxes.
+    /// Waits for all pending sandbox deletions. If the process exits first, the next daemon deletes
+    /// the sandboxes.
     pub async fn wait_for_deletions(&self) {
         let pending: Vec<_> = self.inner.state.lock().await.deleting.values().cloned().collect();
         for mut done in pending {
@@ -448,7 +457,8 @@ impl State {
         Some(sandbox.record.id.clone())
     }
 
-    /// Returns the link name and attachment of each local container on the network, keyed by address.
+    /// Returns the link name and attachment of each local container on the network, keyed by
+    /// address.
     fn local_containers(&self, network: &str) -> BTreeMap<Ipv4Addr, (String, Attachment)> {
         let mut links = BTreeMap::new();
         for sandbox in self.sandboxes.values() {
@@ -464,7 +474,8 @@ impl State {
         links
     }
 
-    /// Returns the veth links in the network's namespace that belong to neither an existing sandbox nor one pending deletion.
+    /// Returns the veth links in the network's namespace that belong to neither an existing sandbox
+    /// nor one pending deletion.
     fn stray_veths(&self, network: &str, links: &[Link]) -> Vec<String> {
         let ids = self.sandboxes.keys().chain(self.deleting.keys());
         let expected: BTreeSet<String> = ids.map(|id| naming::veth(network, id)).collect();

@@ -1,5 +1,5 @@
-//! Probes a network from this node for peer reachability, path MTU, plaintext on the wire and acceptance of spoofed
-//! frames. Every node echoes packets that its peers send to its node address.
+//! Probes a network from this node for peer reachability, path MTU, plaintext on the wire and
+//! acceptance of spoofed frames. Every node echoes packets that its peers send to its node address.
 
 mod echo;
 pub(crate) mod spoof;
@@ -19,7 +19,8 @@ use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 
 /// Echo protocol port (RFC 862).
 pub(crate) const ECHO_PORT: u16 = 7;
-/// Time to wait for the echo of a spoofed frame, and for the responses in each step of path MTU discovery.
+/// Time to wait for the echo of a spoofed frame, and for the responses in each step of path MTU
+/// discovery.
 const SPOOF_TIMEOUT: Duration = Duration::from_millis(300);
 /// Number of packet sizes tried per step of path MTU discovery.
 const SIZES_PER_STEP: u32 = 16;
@@ -144,8 +145,8 @@ struct ProbeSession<'a> {
 }
 
 impl ProbeSession<'_> {
-    /// Sends each peer an unencrypted frame that impersonates this node, once as a host process and once as a container
-    /// with external access.
+    /// Sends each peer an unencrypted frame that impersonates this node, once as a host process and
+    /// once as a container with external access.
     async fn send_spoofed(&self) -> Result<()> {
         let source = SocketAddrV4::new(
             self.probe.node_address,
@@ -175,7 +176,8 @@ impl ProbeSession<'_> {
         Ok(())
     }
 
-    /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or no attempt is left.
+    /// Sends each peer a minimum-size and an MTU-size packet until all peers have echoed both or no
+    /// attempt is left.
     async fn check_reachability(&mut self) -> io::Result<()> {
         let start = Instant::now();
         let sizes = [MIN_PACKET_SIZE, self.probe.mtu];
@@ -199,8 +201,8 @@ impl ProbeSession<'_> {
         }
     }
 
-    /// Discovers the path MTU to peers that did not echo an MTU-size packet. Each step tries evenly spaced sizes above
-    /// the largest confirmed size, and the next step searches the remaining gap.
+    /// Discovers the path MTU to peers that did not echo an MTU-size packet. Each step tries evenly
+    /// spaced sizes above the largest confirmed size, and the next step searches the remaining gap.
     async fn measure_mtu(&mut self) -> io::Result<()> {
         let limited =
             self.targets_where(|path| path.round_trip.is_some() && path.mtu < self.probe.mtu);

@@ -1,16 +1,19 @@
-//! Pacing and retransmission of probe packets. Attempts are counted instead of timed, so a stall of the sender is not
-//! mistaken for packet loss, and slow responses extend the wait for the missing ones.
+//! Pacing and retransmission of probe packets. Attempts are counted instead of timed, so a stall of
+//! the sender is not mistaken for packet loss, and slow responses extend the wait for the missing
+//! ones.
 
 use std::time::Duration;
 
-/// Maximum number of packets sent before responses are read. Larger bursts overflow socket buffers and device queues.
+/// Maximum number of packets sent before responses are read. Larger bursts overflow socket buffers
+/// and device queues.
 pub(crate) const BATCH_SIZE: usize = 16;
 /// Time to wait for responses after each batch.
 pub(crate) const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Bounds of the time to wait for responses after each attempt.
 const MIN_TIMEOUT: Duration = Duration::from_millis(200);
 const MAX_TIMEOUT: Duration = Duration::from_millis(500);
-/// Number of consecutive attempts without a new response after which the remaining packets are considered lost.
+/// Number of consecutive attempts without a new response after which the remaining packets are
+/// considered lost.
 const MAX_FAILED_ATTEMPTS: u32 = 5;
 const MAX_ATTEMPTS: u32 = 10;
 
@@ -47,7 +50,8 @@ impl Retry {
 mod tests {
     use super::*;
 
-    /// Returns the number of attempts and the final timeout if every attempt gets a new response after `round_trip`.
+    /// Returns the number of attempts and the final timeout if every attempt gets a new response
+    /// after `round_trip`.
     fn run(round_trip: Option<Duration>) -> (u32, Duration) {
         let (mut retry, mut attempts) = (Retry::default(), 0);
         while retry.next_attempt() {

@@ -1,5 +1,6 @@
-//! State that survives a daemon crash: one small file per network and sandbox, stored in the run directory next to the
-//! namespace pins. A reboot removes the records together with the resources that they describe.
+//! State that survives a daemon crash: one small file per network and sandbox, stored in the run
+//! directory next to the namespace pins. A reboot removes the records together with the resources
+//! that they describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -66,7 +67,8 @@ pub(crate) struct SandboxRecord {
     /// Interface names by position. A link without an entry is named after its position.
     pub names: BTreeMap<usize, String>,
     pub ports: Vec<BoundPort>,
-    /// First ID of the range reserved for the container's user namespace, if it has one. This user owns the namespace.
+    /// First ID of the range reserved for the container's user namespace, if it has one. This user
+    /// owns the namespace.
     pub ids: Option<u32>,
     /// Layout of the user namespace. Set together with `ids`.
     pub id_layout: Option<IdLayout>,
@@ -94,8 +96,8 @@ impl SandboxRecord {
         self.names.get(&position).cloned().unwrap_or_else(|| naming::eth(position))
     }
 
-    /// Adds an attachment at the next position. A generated interface name avoids the names in `reserved`. Fails if the
-    /// requested name is in use.
+    /// Adds an attachment at the next position. A generated interface name avoids the names in
+    /// `reserved`. Fails if the requested name is in use.
     pub fn attach(&mut self, attachment: Attachment, reserved: &[String]) -> Result<()> {
         // New links are appended so that the default route does not change.
         let position = self.links.len();
@@ -154,7 +156,8 @@ pub(crate) struct BoundPort {
     pub address: Ipv4Addr,
     /// Corresponding port on the network-side end of the uplink.
     pub inner: u16,
-    /// Host address that stands for the requested address, if that is the gateway of a node-local network.
+    /// Host address that stands for the requested address, if that is the gateway of a node-local
+    /// network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gateway_alias: Option<Ipv4Addr>,
 }
@@ -321,9 +324,10 @@ impl RecordStore {
         }
     }
 
-    /// Updates the record of an existing resource. If the write fails, for example on a full disk, the update still
-    /// succeeds and [`RecordStore::write_pending`] retries later. Do not use this for new resources: their record must
-    /// be written before they are created, or a crash would orphan them.
+    /// Updates the record of an existing resource. If the write fails, for example on a full disk,
+    /// the update still succeeds and [`RecordStore::write_pending`] retries later. Do not use this
+    /// for new resources: their record must be written before they are created, or a crash would
+    /// orphan them.
     async fn update(&self, path: PathBuf, value: &impl Serialize) -> Result<()> {
         let bytes = encode(&path, value)?;
 

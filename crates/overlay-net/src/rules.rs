@@ -1,4 +1,5 @@
-//! nftables rules for each kind of namespace, computed as pure functions of the published ports, attachments and peers.
+//! nftables rules for each kind of namespace, computed as pure functions of the published ports,
+//! attachments and peers.
 //!
 //! - [`host`]: the host namespace.
 //! - [`network`]: a network's namespace.

@@ -1,5 +1,5 @@
-//! Input and output types of the data plane: network tables, attachments and ports, with the validation that needs no
-//! kernel access.
+//! Input and output types of the data plane: network tables, attachments and ports, with the
+//! validation that needs no kernel access.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,7 +18,8 @@ use crate::link_options::{InterfaceOptions, UplinkOptions};
 /// Maximum VXLAN network identifier.
 const MAX_VNI: u32 = (1 << 24) - 1;
 
-/// Maximum number of addresses in the ingress network. Each node's 16-bit conntrack zone is derived from its address.
+/// Maximum number of addresses in the ingress network. Each node's 16-bit conntrack zone is derived
+/// from its address.
 const MAX_INGRESS_ADDRESSES: u64 = 1 << 16;
 
 /// Valid MTU range, in bytes.
@@ -50,27 +51,31 @@ pub struct NetworkTable {
     pub ipv6: Option<Ipv6Subnet>,
     /// Gateway address for all containers. Identical on all nodes.
     pub gateway: Ipv4Addr,
-    /// This node's address in the network, used as the source of hairpin and ingress connections. Unique per node. A
-    /// node-local network may use the gateway address.
+    /// This node's address in the network, used as the source of hairpin and ingress connections.
+    /// Unique per node. A node-local network may use the gateway address.
     pub node_address: Ipv4Addr,
     /// Container MTU in bytes. Derived from the underlay if `None`.
     pub mtu: Option<u32>,
     /// Whether containers are isolated from external networks.
     pub internal: bool,
-    /// Whether the host has routes to the container addresses. The subnets must not overlap other host routes.
+    /// Whether the host has routes to the container addresses. The subnets must not overlap other
+    /// host routes.
     pub host_reachable: bool,
-    /// IPv4 addresses of containers that may exchange packets only with the host and external networks.
+    /// IPv4 addresses of containers that may exchange packets only with the host and external
+    /// networks.
     pub isolated_range: Option<Ipv4Net>,
     /// Settings of the link to the host.
     pub uplink: UplinkOptions,
-    /// Whether this is the ingress network, which carries published ports. At most one exists. Attached containers use
-    /// it as their default route, so that replies return through the entry node.
+    /// Whether this is the ingress network, which carries published ports. At most one exists.
+    /// Attached containers use it as their default route, so that replies return through the entry
+    /// node.
     pub ingress: bool,
     /// Whether packets to other nodes are encrypted.
     pub encrypted: bool,
     /// The other nodes in the network.
     pub peers: Vec<Peer>,
-    /// Containers on other nodes. Connections to an endpoint are terminated when it is removed from this list.
+    /// Containers on other nodes. Connections to an endpoint are terminated when it is removed from
+    /// this list.
     pub endpoints: Vec<RemoteEndpoint>,
     /// Additional IPv6 addresses of the containers in `endpoints`, keyed by their IPv4 address.
     pub static_ipv6: BTreeMap<Ipv4Addr, Ipv6Addr>,
@@ -109,8 +114,8 @@ pub struct RemoteEndpoint {
     pub node_address: Ipv4Addr,
 }
 
-/// A virtual IP and its backends. A container that is removed from the backends but is still listed as an endpoint is
-/// draining: it receives no new connections, but established ones continue.
+/// A virtual IP and its backends. A container that is removed from the backends but is still listed
+/// as an endpoint is draining: it receives no new connections, but established ones continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vip {
     /// The virtual IP address.
@@ -126,7 +131,8 @@ pub struct Vip {
 pub struct Balance {
     /// Backend selection policy for new connections.
     pub policy: BalancePolicy,
-    /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to [`MAX_IDLE_SECS`].
+    /// TCP idle timeout in seconds. An expired connection is reset on its next packet. Defaults to
+    /// [`MAX_IDLE_SECS`].
     pub idle_timeout_secs: Option<u32>,
 }
 
@@ -141,7 +147,8 @@ pub enum BalancePolicy {
     RoundRobin,
     /// Selects a backend uniformly at random.
     Random,
-    /// Selects the same backend for all connections from a client, as long as the backends do not change.
+    /// Selects the same backend for all connections from a client, as long as the backends do not
+    /// change.
     SourceHash,
 }
 
@@ -221,7 +228,8 @@ pub struct HostPort {
     pub protocol: Protocol,
 }
 
-/// A routing mesh port, published on every node and forwarded to a service through the ingress network.
+/// A routing mesh port, published on every node and forwarded to a service through the ingress
+/// network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct IngressPort {
     /// The transport protocol.
@@ -234,7 +242,8 @@ pub struct IngressPort {
     pub vip: Ipv4Addr,
     /// Node address to bind, or `None` for all addresses.
     pub host_ip: Option<Ipv4Addr>,
-    /// Whether to forward only to local containers. A node without a local backend rejects connections.
+    /// Whether to forward only to local containers. A node without a local backend rejects
+    /// connections.
     pub local: bool,
 }
 

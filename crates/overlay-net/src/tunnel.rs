@@ -1,5 +1,6 @@
-//! Supervises `swarmd-wireguard` and configures it with the peers and this node's encrypted networks. Either process can
-//! outlive the other, so the tunnel's state is reconciled every time a network is applied.
+//! Supervises `swarmd-wireguard` and configures it with the peers and this node's encrypted
+//! networks. Either process can outlive the other, so the tunnel's state is reconciled every time a
+//! network is applied.
 
 mod plan;
 mod process;
@@ -45,7 +46,8 @@ pub struct MeshPeer {
     pub keys: Vec<TunnelKey>,
 }
 
-/// Returns the UDP port for encrypted networks. It is the VXLAN port plus one, so a single setting covers both.
+/// Returns the UDP port for encrypted networks. It is the VXLAN port plus one, so a single setting
+/// covers both.
 pub fn encrypted_port(vxlan_port: u16) -> u16 {
     vxlan_port.saturating_add(1)
 }
@@ -78,8 +80,8 @@ pub(crate) struct LocalEndpoint {
 }
 
 impl Tunnel {
-    /// Creates the tunnel supervisor. `keyring` and `restored_vnis` are the keys and encrypted network VNIs left by a
-    /// previous daemon.
+    /// Creates the tunnel supervisor. `keyring` and `restored_vnis` are the keys and encrypted
+    /// network VNIs left by a previous daemon.
     pub fn new(launcher: Launcher, keyring: Keyring, restored_vnis: Vec<u32>) -> Self {
         let Launcher { command, dir, host_ns } = launcher;
 
@@ -96,8 +98,8 @@ impl Tunnel {
         Self { keyring: tokio::sync::Mutex::new(keyring), process, exited }
     }
 
-    /// Generates a new key if there is a new secret and sends the peers to the tunnel process. Returns the keys to
-    /// distribute to the other nodes.
+    /// Generates a new key if there is a new secret and sends the peers to the tunnel process.
+    /// Returns the keys to distribute to the other nodes.
     pub async fn set_mesh(
         &self,
         local: LocalEndpoint,
@@ -129,7 +131,8 @@ impl Tunnel {
         records.delete_keyring().await
     }
 
-    /// Sends a network and its device to the tunnel process. `device` is the interface index and its namespace.
+    /// Sends a network and its device to the tunnel process. `device` is the interface index and
+    /// its namespace.
     pub async fn set_network(&self, table: &NetworkTable, device: (u32, NetNs)) -> Result<()> {
         if self.keyring.lock().await.keys.is_empty() {
             return Err(NetError::SecretUnavailable(table.name.clone()));

@@ -1,5 +1,6 @@
-//! Uplink address allocation. An uplink is the veth pair between a network's namespace and the host namespace. Its
-//! addresses are link-local and unique per node, so networks with the same subnet do not conflict.
+//! Uplink address allocation. An uplink is the veth pair between a network's namespace and the host
+//! namespace. Its addresses are link-local and unique per node, so networks with the same subnet do
+//! not conflict.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

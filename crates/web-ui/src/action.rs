@@ -1,4 +1,5 @@
-//! Service and node actions of the web UI: parses the form values and formats the results of SDK operations.
+//! Service and node actions of the web UI: parses the form values and formats the results of SDK
+//! operations.
 
 use swarm_api::NodeAvailability;
 use swarm_client::{CallError, Client, call};

@@ -1,4 +1,5 @@
-//! Static assets embedded in the binary. URLs include a content hash, so browsers can cache them indefinitely.
+//! Static assets embedded in the binary. URLs include a content hash, so browsers can cache them
+//! indefinitely.
 
 use std::sync::LazyLock;
 

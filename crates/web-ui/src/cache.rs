@@ -1,6 +1,7 @@
 //! Cache of the cluster state, synchronized with the managers while it has subscribers.
 //!
-//! All pages share one subscription. Usage, quotas, the log export and volume statuses are not watched, so they are polled.
+//! All pages share one subscription. Usage, quotas, the log export and volume statuses are not
+//! watched, so they are polled.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,7 +31,8 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_VOLUME_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval for polling the comparisons of canary releases.
 const CANARY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during page navigation.
+/// Time to keep syncing after the last subscriber leaves, so that the cache remains warm during
+/// page navigation.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a page load waits for the initial sync.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
@@ -63,7 +65,8 @@ impl Drop for Subscriber {
 }
 
 impl ClusterCache {
-    /// Starts a task that syncs over `connection` while there are subscribers, until the last clone is dropped.
+    /// Starts a task that syncs over `connection` while there are subscribers, until the last clone
+    /// is dropped.
     pub fn start(connection: Connection) -> Self {
         let shared = Arc::new(Shared {
             cluster: RwLock::default(),
@@ -199,7 +202,8 @@ impl Shared {
         }
     }
 
-    /// Fetches the volume statuses after changes, and periodically because backups become overdue without a change.
+    /// Fetches the volume statuses after changes, and periodically because backups become overdue
+    /// without a change.
     async fn poll_volumes(&self, connection: &Connection) -> Infallible {
         loop {
             let client = connection.client();
@@ -244,7 +248,8 @@ impl Shared {
         }
     }
 
-    /// Polls the quotas, log export and usage. Keeps the last values after an error, because `sync` reports outages.
+    /// Polls the quotas, log export and usage. Keeps the last values after an error, because `sync`
+    /// reports outages.
     async fn poll(&self, connection: &Connection) -> Infallible {
         loop {
             let client = connection.client();
@@ -296,7 +301,8 @@ fn affects_volumes(event: &WatchEvent) -> bool {
     Volume::from_object(object).is_some() || Node::from_object(object).is_some()
 }
 
-/// Returns whether `code` indicates that the managers do not support the call or deny it to this user.
+/// Returns whether `code` indicates that the managers do not support the call or deny it to this
+/// user.
 pub fn is_unsupported_or_denied(code: Code) -> bool {
     matches!(code, Code::Unimplemented | Code::PermissionDenied)
 }

@@ -63,7 +63,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns the nodes with managers first. Within a role, down nodes are last, and ties are sorted by hostname.
+    /// Returns the nodes with managers first. Within a role, down nodes are last, and ties are
+    /// sorted by hostname.
     pub fn sorted_nodes(&self) -> Vec<&Node> {
         let mut nodes: Vec<&Node> = self.nodes.values().collect();
         nodes.sort_by(|a, b| {

@@ -1,7 +1,8 @@
 //! Web UI for monitoring and managing the cluster.
 //!
-//! Pages are rendered on the server as HTML, and a small script applies live updates. All reads and changes use the same
-//! gRPC services as `swarmctl`, on behalf of the logged-in user, so the managers enforce authorization.
+//! Pages are rendered on the server as HTML, and a small script applies live updates. All reads and
+//! changes use the same gRPC services as `swarmctl`, on behalf of the logged-in user, so the
+//! managers enforce authorization.
 //!
 //! - [`server`]: HTTP server, authentication and routes.
 //! - [`session`]: user sessions; [`permissions`]: the controls that a user is offered.

@@ -1,8 +1,9 @@
-//! Live page updates over server-sent events. Each view is rendered once for all subscribers with the same permissions
-//! and compared with its previous rendering, and only the changed fragments are sent.
+//! Live page updates over server-sent events. Each view is rendered once for all subscribers with
+//! the same permissions and compared with its previous rendering, and only the changed fragments
+//! are sent.
 //!
-//! A client sends its state ID and receives the changes since that state. If the state is too old, the client is
-//! instructed to reload.
+//! A client sends its state ID and receives the changes since that state. If the state is too old,
+//! the client is instructed to reload.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::ready;
@@ -27,10 +28,11 @@ use crate::view::{PageContent, View};
 const HISTORY_SIZE: usize = 64;
 /// Number of changes buffered for a slow client. A client that lags further must reload.
 const QUEUE_SIZE: usize = 64;
-/// Number of views above which unused channels are evicted. This limit is only reached if a client requests many
-/// different object names.
+/// Number of views above which unused channels are evicted. This limit is only reached if a client
+/// requests many different object names.
 const MAX_CHANNELS: usize = 512;
-/// Time after which a channel without subscribers is dropped. A client that returns later must reload.
+/// Time after which a channel without subscribers is dropped. A client that returns later must
+/// reload.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Heartbeat interval while the cache is stale.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -231,7 +233,8 @@ async fn publish_changes(inner: Weak<Inner>, mut versions: watch::Receiver<u64>)
     }
 }
 
-/// Broadcasts the cache's age after each confirmation, and every second while there is no confirmation.
+/// Broadcasts the cache's age after each confirmation, and every second while there is no
+/// confirmation.
 async fn send_heartbeats(inner: Weak<Inner>, mut sync_status: watch::Receiver<SyncStatus>) {
     loop {
         if let Ok(Err(_)) = timeout(HEARTBEAT_INTERVAL, sync_status.changed()).await {

@@ -1,4 +1,5 @@
-//! Streams task and container logs to the browser as server-sent events. Nearly simultaneous lines are sorted by timestamp.
+//! Streams task and container logs to the browser as server-sent events. Nearly simultaneous lines
+//! are sorted by timestamp.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -32,7 +33,8 @@ const MAX_EVENT_BYTES: usize = 256 << 10;
 /// A log line in the format that the page's script expects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct LogLine {
-    /// Nanoseconds since the Unix epoch. Sent as a string, because the value exceeds the precision of a JavaScript number.
+    /// Nanoseconds since the Unix epoch. Sent as a string, because the value exceeds the precision
+    /// of a JavaScript number.
     timestamp: String,
     task: String,
     is_error: bool,
@@ -102,8 +104,8 @@ struct LogFollower {
     is_complete: bool,
 }
 
-/// Streams the logs that match `selector` as events. If `after` is set (nanoseconds since the Unix epoch), only later
-/// lines are sent.
+/// Streams the logs that match `selector` as events. If `after` is set (nanoseconds since the Unix
+/// epoch), only later lines are sent.
 pub async fn follow(
     client: &Client,
     selector: LogSelector,

@@ -190,7 +190,8 @@ pub fn message_page(title: &str, text: &str) -> String {
     minimal_page(title, &html! { p { (text) } })
 }
 
-/// Renders the page for requests without a session. `has_form` is set for the TLS server, which provides a login form.
+/// Renders the page for requests without a session. `has_form` is set for the TLS server, which
+/// provides a login form.
 pub fn login_page(has_form: bool) -> String {
     if !has_form {
         let text = "Run swarmctl ui on your machine to open the web UI.";
@@ -231,8 +232,9 @@ fn minimal_page(title: &str, content: &Markup) -> String {
     page.into_string()
 }
 
-/// Renders the page that stores the page key (the session's CSRF token) and redirects to the map. An HTTP redirect does
-/// not work, because browsers omit a `SameSite=Strict` cookie after a cross-site navigation.
+/// Renders the page that stores the page key (the session's CSRF token) and redirects to the map.
+/// An HTTP redirect does not work, because browsers omit a `SameSite=Strict` cookie after a
+/// cross-site navigation.
 pub fn post_login_page(page_key: &str) -> String {
     let page = html! {
         (DOCTYPE)

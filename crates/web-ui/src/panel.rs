@@ -1,4 +1,5 @@
-//! Page fragments that are loaded separately, because their data is not cached or depends on the user's role.
+//! Page fragments that are loaded separately, because their data is not cached or depends on the
+//! user's role.
 
 use std::time::Duration;
 
@@ -108,8 +109,8 @@ fn may_restore(permissions: &Permissions, service: &Service, spec: &ServiceSpec)
         && permissions.may_control_task(annotations, service.task_spec())
 }
 
-/// Renders the service spec in the format of `service inspect`. The spec is requested as the user, so the managers
-/// redact it for the user's role.
+/// Renders the service spec in the format of `service inspect`. The spec is requested as the user,
+/// so the managers redact it for the user's role.
 pub async fn settings(client: &Client, name: String) -> Result<Markup, CallError> {
     let request = GetServiceRequest { service: name };
     let service = call!(client, get_service, request)?.service.unwrap_or_default();
@@ -122,7 +123,8 @@ fn image_name(spec: &ServiceSpec) -> String {
     without_digest(spec.container().map_or("", |container| &container.image))
 }
 
-/// Selects the service or node to chart. If both are empty, all nodes and the busiest services are selected.
+/// Selects the service or node to chart. If both are empty, all nodes and the busiest services are
+/// selected.
 #[derive(Debug, Default, Deserialize)]
 pub struct UsageQuery {
     #[serde(default)]

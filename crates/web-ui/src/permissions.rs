@@ -1,14 +1,17 @@
-//! Determines which controls a user is offered. This only affects rendering: the managers authorize every request.
+//! Determines which controls a user is offered. This only affects rendering: the managers authorize
+//! every request.
 
 use swarm_api::{Annotations, ApiClient, ClientRole, TaskSpec};
 use swarm_spec::grant;
 
-/// The role and stacks of a user. Users with equal permissions see the same pages, and share their live updates.
+/// The role and stacks of a user. Users with equal permissions see the same pages, and share their
+/// live updates.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Permissions(ApiClient);
 
 impl Permissions {
-    /// Returns the permissions of `role`, limited to `stacks` if it is an operator and the list is not empty.
+    /// Returns the permissions of `role`, limited to `stacks` if it is an operator and the list is
+    /// not empty.
     pub fn new(role: ClientRole, stacks: Vec<String>) -> Self {
         Self(ApiClient { role: role.into(), stacks, ..ApiClient::default() })
     }
@@ -33,7 +36,8 @@ impl Permissions {
         self.0.role() != ClientRole::Viewer
     }
 
-    /// Returns whether the user may change `stack`. An empty name stands for the objects outside stacks.
+    /// Returns whether the user may change `stack`. An empty name stands for the objects outside
+    /// stacks.
     pub fn may_change(&self, stack: &str) -> bool {
         self.0.may_change(stack)
     }
@@ -43,7 +47,8 @@ impl Permissions {
         self.0.may_change_object(annotations)
     }
 
-    /// Returns whether the user may redefine tasks with this spec or open a shell in them. Host access requires an admin.
+    /// Returns whether the user may redefine tasks with this spec or open a shell in them. Host
+    /// access requires an admin.
     pub fn may_control_task(&self, service: Option<&Annotations>, spec: Option<&TaskSpec>) -> bool {
         self.may_change_object(service)
             && (self.is_admin() || spec.and_then(grant::first_host_access).is_none())

@@ -98,7 +98,8 @@ impl Unit {
         }
     }
 
-    /// Returns a round value that is at least `peak`. The minimum keeps the noise of an idle service from filling the chart.
+    /// Returns a round value that is at least `peak`. The minimum keeps the noise of an idle
+    /// service from filling the chart.
     fn axis_limit(self, peak: u64) -> u64 {
         let peak = peak.max(if self == Self::Cpus { 10_000_000 } else { 1000 });
         let magnitude = 10_u64.pow(peak.ilog10());
@@ -121,8 +122,8 @@ pub struct Chart {
 type Point = (i64, u64);
 
 impl Chart {
-    /// Renders the chart, with the latest value in the caption. For assistive technology, the plot is a slider that selects
-    /// a point; `charts.js` implements it.
+    /// Renders the chart, with the latest value in the caption. For assistive technology, the plot
+    /// is a slider that selects a point; `charts.js` implements it.
     pub fn render(&self, samples: &[UsageSample], axis: TimeAxis) -> Markup {
         let points = samples
             .iter()
@@ -162,7 +163,8 @@ impl Chart {
     }
 }
 
-/// Splits the points within the axis at gaps, and keeps the maximum of each time bucket to preserve peaks.
+/// Splits the points within the axis at gaps, and keeps the maximum of each time bucket to preserve
+/// peaks.
 fn segments(points: impl Iterator<Item = Point>, axis: TimeAxis) -> Vec<Vec<Point>> {
     let points: Vec<Point> = points.filter(|(at, _)| *at >= axis.start()).collect();
     let gap = if axis.range == Range::Day { DAY_GAP_SECONDS } else { GAP_SECONDS };
@@ -177,7 +179,8 @@ fn downsample(points: &[Point], bucket_seconds: i64) -> Vec<Point> {
     buckets.filter_map(|bucket| bucket.iter().copied().max_by_key(|(_, value)| *value)).collect()
 }
 
-/// Builds the SVG path. Each segment starts with a line of zero length, so that a single point is drawn as a dot.
+/// Builds the SVG path. Each segment starts with a line of zero length, so that a single point is
+/// drawn as a dot.
 fn svg_path(segments: &[Vec<Point>], axis: TimeAxis, limit: u64) -> String {
     let mut path = String::new();
     for (index, (at, value)) in segments.iter().flat_map(|segment| segment.iter().enumerate()) {

@@ -50,23 +50,26 @@ use crate::{logs, panel};
 /// Idle timeout for a connection. Browsers reconnect for their next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Maximum size of the request headers. Browsers also send the cookies of other servers on the same host.
+/// Maximum size of the request headers. Browsers also send the cookies of other servers on the same
+/// host.
 const MAX_HEADER_BYTES: usize = 32 << 10;
 
 /// The browser's remote address.
 #[derive(Debug, Clone, Copy)]
 struct RemoteAddr(Option<SocketAddr>);
 
-/// Flag that is set while a connection is serving an authenticated request. A connection without the flag can be evicted.
+/// Flag that is set while a connection is serving an authenticated request. A connection without
+/// the flag can be evicted.
 #[derive(Debug, Clone, Default)]
 pub struct BusyFlag(pub Arc<AtomicBool>);
 
 /// Web UI server configuration.
 pub struct ServerConfig {
-    /// Connection used to sync the cluster cache. The cache is shared by all users, because every cluster user may read it.
+    /// Connection used to sync the cluster cache. The cache is shared by all users, because every
+    /// cluster user may read it.
     pub connection: Connection,
-    /// Allowed `Host` header values (`HOST:PORT`), to prevent DNS rebinding. With an `authenticator`, the certificate's
-    /// names apply instead.
+    /// Allowed `Host` header values (`HOST:PORT`), to prevent DNS rebinding. With an
+    /// `authenticator`, the certificate's names apply instead.
     pub allowed_hosts: Vec<String>,
     /// Deploys the files of the Compose editor.
     pub deployer: Deployer,
@@ -84,13 +87,14 @@ struct Inner {
     challenges: Challenges,
     /// Limits the number of connections per user that are marked as busy.
     busy_permits: Permits,
-    /// Permits for terminals. These are counted separately, because the HTTP server no longer owns a connection after it
-    /// is upgraded to a terminal.
+    /// Permits for terminals. These are counted separately, because the HTTP server no longer owns
+    /// a connection after it is upgraded to a terminal.
     terminal_permits: Permits,
     allowed_hosts: Vec<String>,
     deployer: Deployer,
     authenticator: Option<Arc<dyn Authenticator>>,
-    /// Name of the session cookie. Randomized, because browsers share cookies among all ports of a host.
+    /// Name of the session cookie. Randomized, because browsers share cookies among all ports of a
+    /// host.
     cookie_name: String,
 }
 
@@ -131,7 +135,8 @@ impl Server {
         self.serve_with_routes(stream, remote_addr, busy, Router::new()).await;
     }
 
-    /// Like [`Self::serve_connection`], but also serves `routes`, which must authenticate and limit their own requests.
+    /// Like [`Self::serve_connection`], but also serves `routes`, which must authenticate and limit
+    /// their own requests.
     pub async fn serve_with_routes<S>(
         &self,
         stream: S,
@@ -251,7 +256,8 @@ struct LiveQuery {
     state: String,
 }
 
-/// Streams the changes of a page as events. A reconnecting browser sends the ID of the last event it received.
+/// Streams the changes of a page as events. A reconnecting browser sends the ID of the last event
+/// it received.
 async fn live_events(
     State(server): State<Server>,
     Extension(user): Extension<User>,
@@ -324,7 +330,8 @@ async fn open_terminal(
 }
 
 impl Server {
-    /// Upgrades the connection to a shell in `target`, which is closed when the user's access is revoked.
+    /// Upgrades the connection to a shell in `target`, which is closed when the user's access is
+    /// revoked.
     fn open_terminal(
         &self,
         user: User,

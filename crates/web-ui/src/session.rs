@@ -1,8 +1,8 @@
 //! Web UI sessions, used by both the local and the TLS server.
 //!
-//! A session has two secrets. The cookie authenticates page loads. All other requests also require the page key. The
-//! cookie alone is not sufficient, because browsers send it to every port of a host, whereas the page key is kept in
-//! local storage, which only this origin can read.
+//! A session has two secrets. The cookie authenticates page loads. All other requests also require
+//! the page key. The cookie alone is not sufficient, because browsers send it to every port of a
+//! host, whereas the page key is kept in local storage, which only this origin can read.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(120);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 /// Maximum number of concurrent sessions.
 const MAX_SESSIONS: usize = 256;
-/// Maximum number of connections per user that the server does not evict when it reaches its connection limit. The value
-/// is high because several people may share one client certificate.
+/// Maximum number of connections per user that the server does not evict when it reaches its
+/// connection limit. The value is high because several people may share one client certificate.
 pub const MAX_PERMITS_PER_USER: usize = 64;
 /// Interval for checking whether a user with open streams has been revoked.
 const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +66,8 @@ impl User {
     }
 }
 
-/// Error for an unknown or expired login token. Tokens are too long to guess, so failed attempts do not cause a lockout.
+/// Error for an unknown or expired login token. Tokens are too long to guess, so failed attempts do
+/// not cause a lockout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the login link has expired or was already used")]
 pub struct InvalidToken;
@@ -219,8 +220,8 @@ impl SessionState {
         Credentials { cookie, page_key }
     }
 
-    /// Returns the cookie of the session to evict: the least recently used session of the user with the most sessions.
-    /// Repeated logins by one user therefore cannot evict other users.
+    /// Returns the cookie of the session to evict: the least recently used session of the user with
+    /// the most sessions. Repeated logins by one user therefore cannot evict other users.
     fn eviction_candidate(&self) -> Option<String> {
         let mut counts: HashMap<&str, usize> = HashMap::new();
         for Session { user, .. } in self.sessions.values() {

@@ -1,5 +1,6 @@
-//! Stack pages. A page load carries no page key, so a page contains only the frame, and loads its data as panels. Panels
-//! are requested as the user, so the managers redact them for the user's role.
+//! Stack pages. A page load carries no page key, so a page contains only the frame, and loads its
+//! data as panels. Panels are requested as the user, so the managers redact them for the user's
+//! role.
 //!
 //! - [`list`], [`summary`]: the state of all stacks and of one stack.
 //! - [`source`], [`source_diff`]: Compose files and their differences.
@@ -102,7 +103,8 @@ impl Section {
     }
 }
 
-/// Renders the title, the status and the tabs of a stack. `current_tab` is the path suffix of a tab.
+/// Renders the title, the status and the tabs of a stack. `current_tab` is the path suffix of a
+/// tab.
 pub fn header(stack: &str, current_tab: &str) -> Markup {
     html! {
         div.page-header {

@@ -109,7 +109,8 @@ impl ExecClient {
         }
     }
 
-    /// Resizes the terminal. `size` has the format `COLUMNS ROWS`. Errors are ignored because the terminal remains usable.
+    /// Resizes the terminal. `size` has the format `COLUMNS ROWS`. Errors are ignored because the
+    /// terminal remains usable.
     async fn resize(&self, exec_id: &str, size: &str) {
         let mut numbers = size.split(' ').map(|field| field.parse::<u16>().unwrap_or(0));
         let width = numbers.next().unwrap_or(0);

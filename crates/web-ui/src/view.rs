@@ -1,5 +1,5 @@
-//! Renders cluster state as HTML fragments that are updated independently. Rendering never blocks or reads the clock:
-//! equal state yields equal HTML, so only changes need to be sent.
+//! Renders cluster state as HTML fragments that are updated independently. Rendering never blocks
+//! or reads the clock: equal state yields equal HTML, so only changes need to be sent.
 
 mod canary;
 mod diff;
@@ -72,7 +72,8 @@ impl View {
         }
     }
 
-    /// Returns whether the content depends on the user's permissions. Other views are rendered once, as for a viewer.
+    /// Returns whether the content depends on the user's permissions. Other views are rendered
+    /// once, as for a viewer.
     pub fn has_controls(&self) -> bool {
         !matches!(self, Self::Map | Self::Services | Self::Stack(_) | Self::Nodes | Self::Events)
     }
@@ -136,7 +137,8 @@ impl View {
     }
 }
 
-/// Returns whether `name` can be part of the URLs that a page requests. A page would otherwise send its key to another route.
+/// Returns whether `name` can be part of the URLs that a page requests. A page would otherwise send
+/// its key to another route.
 pub fn is_path_segment(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))

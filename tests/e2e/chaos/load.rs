@@ -1,4 +1,5 @@
-//! Load generator: a client on every node requests each service by name in turn and records the results.
+//! Load generator: a client on every node requests each service by name in turn and records the
+//! results.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -136,8 +137,9 @@ impl Load {
 }
 
 impl Request {
-    /// Returns whether a partition explains the failure: the client was partitioned, or the partition started during the
-    /// request. A partition never explains a response from the wrong service.
+    /// Returns whether a partition explains the failure: the client was partitioned, or the
+    /// partition started during the request. A partition never explains a response from the wrong
+    /// service.
     fn is_explained_by(&self, partition: &Partition) -> bool {
         let stage = self.outcome.as_ref().err().map(|failure| failure.stage);
         let is_explained = self.client_was_isolated(partition)

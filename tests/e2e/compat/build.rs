@@ -1,4 +1,5 @@
-//! Builds with different clients, the rules of the classic builder, and the file metadata of copies and commits.
+//! Builds with different clients, the rules of the classic builder, and the file metadata of copies
+//! and commits.
 
 use support::{cases, find_tool, workspace};
 

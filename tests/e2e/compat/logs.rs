@@ -128,7 +128,8 @@ fn drivers_use_their_protocols(host: &Host) {
     });
 }
 
-/// Serves the Fluent Forward protocol. A message that requests an acknowledgment ends with its 64-byte chunk ID.
+/// Serves the Fluent Forward protocol. A message that requests an acknowledgment ends with its
+/// 64-byte chunk ID.
 fn acknowledge_chunk(recorder: &Recorder, mut stream: TcpStream) {
     let mut buffer = [0; 4096];
     while let Ok(length @ 64..) = std::io::Read::read(&mut stream, &mut buffer) {

@@ -139,7 +139,8 @@ fn container_is_running_or_restarting_throughout_a_restart() {
     let api = Docker::new(&cluster.docker_socket("m1"));
     docker("run -d --name crashes --network none --restart always busybox false").ok();
     eventually("the container restarts five times", || {
-        // The state between the setup and the start lasts for milliseconds, so poll without a delay.
+        // The state between the setup and the start lasts for milliseconds, so poll without a
+        // delay.
         let has_restarted = (0..500).any(|_| {
             let container = api.get("/containers/crashes/json").unwrap().body;
             assert_eq!(container["State"]["Running"], true, "{}", container["State"]);

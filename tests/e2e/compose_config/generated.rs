@@ -2,7 +2,8 @@
 
 use super::Case;
 
-/// A service key with its base value and overriding value. `@` stands for a digit that is unique to the service.
+/// A service key with its base value and overriding value. `@` stands for a digit that is unique to
+/// the service.
 const RULES: [(&str, &str, &str); 24] = [
     ("user", "a", "b"),
     ("command", "run a", "[run, b]"),
@@ -45,7 +46,8 @@ configs: {c1: {content: one}, c2: {file: b.env}}
 ";
 const DEPENDENCIES: &str = "  d1: {image: i, healthcheck: {test: t}}\n  d2: {image: i}\n";
 
-/// Files that the rules reference. Each directory has different contents, which reveals a wrong base directory.
+/// Files that the rules reference. Each directory has different contents, which reveals a wrong
+/// base directory.
 const SHARED_FILES: [(&str, &str); 6] = [
     ("a.env", "A=a\nB=a\n"),
     ("b.env", "B=b\n"),

@@ -1,4 +1,5 @@
-//! Parses `cases.txt`. `== TITLE` starts a case, `FIELD: VALUE` lines set its fields, and `-- PATH` starts a file.
+//! Parses `cases.txt`. `== TITLE` starts a case, `FIELD: VALUE` lines set its fields, and `-- PATH`
+//! starts a file.
 
 use super::Case;
 

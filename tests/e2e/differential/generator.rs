@@ -1,5 +1,6 @@
-//! Configuration generator. The files in this directory hold one option per line, as a valid or invalid fragment of a create
-//! request, and a configuration is the base configuration merged with some of them.
+//! Configuration generator. The files in this directory hold one option per line, as a valid or
+//! invalid fragment of a create request, and a configuration is the base configuration merged with
+//! some of them.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

@@ -1,6 +1,7 @@
 //! Comparison of `inspect` output, without the values that an engine generates.
 //!
-//! A missing value, null, and an empty list, object or string are equivalent. Other tests compare the response structure.
+//! A missing value, null, and an empty list, object or string are equivalent. Other tests compare
+//! the response structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +54,8 @@ fn normalize_mount(mount: &mut Value) {
     mount["Destination"] = format!("/{destination}").into();
 }
 
-/// Returns the paths of generated values and of the differences in `docs/reference/docker-differences.md`.
+/// Returns the paths of generated values and of the differences in
+/// `docs/reference/docker-differences.md`.
 fn ignored_prefixes(kind: Kind, config: &Value) -> Vec<&'static str> {
     let mut prefixes = match kind {
         Kind::Container => vec![

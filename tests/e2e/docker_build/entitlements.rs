@@ -2,7 +2,8 @@
 
 use super::{Docker, buildkit};
 
-/// Returns a Dockerfile that builds only in the node's network namespace, because it checks for the node's address.
+/// Returns a Dockerfile that builds only in the node's network namespace, because it checks for the
+/// node's address.
 fn dockerfile(docker: &Docker, prefix: &str) -> String {
     let address = docker.cluster.address("m1");
     format!(

@@ -13,8 +13,8 @@ use support::{
 
 const NODES: [&str; 2] = ["m1", "w1"];
 const REQUESTS_PER_SECOND: u32 = 100;
-/// Port 80 serves the hostname and the client's address. Port 81 starts a response and completes it two seconds later. Port 82
-/// accepts an upgrade and echoes its input.
+/// Port 80 serves the hostname and the client's address. Port 81 starts a response and completes it
+/// two seconds later. Port 82 accepts an upgrade and echoes its input.
 const SERVER: &str = r#"mkdir -p /w/cgi-bin; hostname > /w/index.html
 printf '#!/bin/sh\necho; echo $HTTP_X_REAL_IP' > /w/cgi-bin/client; chmod +x /w/cgi-bin/client
 head='while read -r line && [ ${#line} -gt 1 ]; do :; done'
@@ -110,7 +110,8 @@ fn task_and_route_changes_lose_no_requests() {
         });
         run("service update -q --force --update-order stop-first web");
     });
-    // The task is killed when it is stopped, so only the drain protects a request through another node.
+    // The task is killed when it is stopped, so only the drain protects a request through another
+    // node.
     let mut slow = start_slow_request(&cluster);
     run("service update -d --replicas 0 web");
     assert_eq!(slow.receive().unwrap().body, "beep");
@@ -169,7 +170,8 @@ fn is_confined(Fixture { cluster, .. }: &Fixture) {
     assert!(cluster.shell("m1", &line).ok().contains("connect:"), "the proxy has no egress");
 }
 
-/// A task in the ingress network must not bypass the middleware of a route by connecting to its tasks.
+/// A task in the ingress network must not bypass the middleware of a route by connecting to its
+/// tasks.
 fn isolates_routed_tasks(Fixture { cluster, .. }: &Fixture) {
     cluster.create_web("other", "--mode global --route http://other.test");
     cluster.wait_running("m1", "other", NODES.len());

@@ -1,4 +1,5 @@
-//! Certificates of routes from the cluster's CA, from secrets, and from an ACME server with each challenge type.
+//! Certificates of routes from the cluster's CA, from secrets, and from an ACME server with each
+//! challenge type.
 
 mod servers;
 
@@ -56,7 +57,8 @@ impl Fixture {
         });
     }
 
-    /// Requests `https://HOST/` from a node, and trusts only the CA in the file `ca`. Returns the response and the certificates.
+    /// Requests `https://HOST/` from a node, and trusts only the CA in the file `ca`. Returns the
+    /// response and the certificates.
     fn get(&self, node: &str, host: &str, ca: &str) -> Result<String, String> {
         let mut curl = Command::new("curl");
         curl.args(["-sSf", "-m", "10", "--noproxy", "*", "--cacert", &self.servers.path(ca)]);
@@ -265,7 +267,8 @@ fn keys_and_credentials_are_not_disclosed(f: &Fixture) {
     assert_eq!(files_with(key) + &files_with(SECRET), "");
 }
 
-/// Waits for a request of the hook, and returns its connection and its path without the leading slash.
+/// Waits for a request of the hook, and returns its connection and its path without the leading
+/// slash.
 fn accept_hook(listener: &TcpListener) -> (TcpStream, String) {
     let (stream, _) = eventually("the hook runs", || listener.accept().map_err(|e| e.to_string()));
     let lines = BufReader::new(&stream).lines().map(Result::unwrap);

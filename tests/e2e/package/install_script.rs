@@ -4,7 +4,8 @@ use tempfile::TempDir;
 
 use super::run_script;
 
-/// Serves the release in a private network namespace, and pipes the script into a shell on a hardened host.
+/// Serves the release in a private network namespace, and pipes the script into a shell on a
+/// hardened host.
 pub fn installs_archive_from_url(staging: &TempDir) {
     let script = r#"
         unshare --net --mount --pid --fork sh -ec '

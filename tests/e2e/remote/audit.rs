@@ -1,4 +1,5 @@
-//! Every mutating call is audited exactly once, with its object and node, regardless of the API used.
+//! Every mutating call is audited exactly once, with its object and node, regardless of the API
+//! used.
 
 use serde_json::{Value, json};
 use support::docker::Docker;
@@ -87,14 +88,16 @@ fn audits_every_mutating_call_once() {
     assert_recorded_once(&remote, &expected);
 }
 
-/// Waits for the `expected` events, and checks that there are no additional events with the same actions.
+/// Waits for the `expected` events, and checks that there are no additional events with the same
+/// actions.
 fn assert_recorded_once(remote: &RemoteUser, expected: &[&str]) {
     let events = eventually("all events are recorded", || {
         let events = events(remote);
         let missing = expected.iter().find(|line| !events.iter().any(|event| event == *line));
         missing.map_or(Ok(events.clone()), |line| Err(format!("{line} is not in {events:#?}")))
     });
-    // Check that each call was recorded only once, rather than again by another API layer under a different user or object.
+    // Check that each call was recorded only once, rather than again by another API layer under a
+    // different user or object.
     let action = |line: &str| line.split('|').nth(1).map(str::to_owned);
     for line in expected {
         let recorded = events.iter().filter(|event| action(event) == action(line)).count();

@@ -1,4 +1,5 @@
-//! Edits, rolls back, follows and removes a stack in a browser, as its operator on a manager's port.
+//! Edits, rolls back, follows and removes a stack in a browser, as its operator on a manager's
+//! port.
 
 use support::{Cluster, GitServer, Outcome, isolate_network};
 use tempfile::TempDir;

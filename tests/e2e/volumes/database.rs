@@ -9,7 +9,8 @@ use support::{Cluster, eventually, eventually_within, postgres};
 /// Environment variable that overrides [`DEFAULT_DRAINS`].
 const DRAINS_VAR: &str = "SWARM_VOLUME_DRAINS";
 const DEFAULT_DRAINS: u64 = 3;
-/// Upper bound of the random delay between a drain and a kill, which is about the duration of a move.
+/// Upper bound of the random delay between a drain and a kill, which is about the duration of a
+/// move.
 const MAX_KILL_DELAY_MS: u64 = 3000;
 const MOVE_TIMEOUT: Duration = Duration::from_secs(150);
 const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];

@@ -13,7 +13,8 @@ const WAKES: usize = 7;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Measures the time until all nodes serve a new route. The first metric includes the start of the CLI and the commit.
+/// Measures the time until all nodes serve a new route. The first metric includes the start of the
+/// CLI and the commit.
 pub fn measure_route_change(cluster: &Cluster) {
     cluster.create_web("changing", "--route http://changing.bench.test:80");
     let addresses = NODES.map(|node| cluster.address(node));
@@ -39,7 +40,8 @@ pub fn measure_route_change(cluster: &Cluster) {
     print_metric("route live on 3 nodes, from the end of the command", "ms", &remaining);
 }
 
-/// Measures the response time of a service without tasks. The task starts on another node than that of the proxy.
+/// Measures the response time of a service without tasks. The task starts on another node than that
+/// of the proxy.
 pub fn measure_wake(cluster: &Cluster) {
     let flags = "--route http://sleeping.bench.test:80 --constraint node.hostname==w1 \
                  --autoscale min=0,max=1,idle=1s";

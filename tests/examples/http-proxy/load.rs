@@ -42,7 +42,8 @@ pub fn run(
     }
 }
 
-/// Returns the numbers of successful and failed requests, and the 99th percentile of the latency in microseconds.
+/// Returns the numbers of successful and failed requests, and the 99th percentile of the latency in
+/// microseconds.
 fn wrk(testbed: &Testbed, url: &str, duration: &str) -> [f64; 3] {
     let script = testbed.path("report.lua");
     fs::write(&script, WRK_SCRIPT).unwrap();

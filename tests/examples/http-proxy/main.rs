@@ -1,10 +1,12 @@
-//! Compares `swarmd-proxy` with Traefik, HAProxy and nginx in a lab of three nodes, and measures route changes and the
-//! start of a service at zero. Prints one tab-separated line per metric (name, unit, values) for `cargo xtask bench
-//! http-proxy`. Requires root, the binaries in `SWARM_BIN_DIR`, and the nginx image archive as the first argument.
+//! Compares `swarmd-proxy` with Traefik, HAProxy and nginx in a lab of three nodes, and measures
+//! route changes and the start of a service at zero. Prints one tab-separated line per metric
+//! (name, unit, values) for `cargo xtask bench http-proxy`. Requires root, the binaries in
+//! `SWARM_BIN_DIR`, and the nginx image archive as the first argument.
 //!
-//! Like `swarmd-proxy`, each peer runs in the ingress namespace of m1 with a listener from the namespace of the host, and
-//! has one thread per core. All use the same certificate and the same task as their backend. Its response body has two bytes,
-//! so the results show the cost per request and not per byte. The load generator and the backend share the cores with the proxy.
+//! Like `swarmd-proxy`, each peer runs in the ingress namespace of m1 with a listener from the
+//! namespace of the host, and has one thread per core. All use the same certificate and the same
+//! task as their backend. Its response body has two bytes, so the results show the cost per request
+//! and not per byte. The load generator and the backend share the cores with the proxy.
 
 #![allow(
     clippy::expect_used,
@@ -27,7 +29,8 @@ use process::ProcessTree;
 use report::print_metric;
 use testbed::Testbed;
 
-/// Number of measurements per proxy. The proxies take turns, so that other load on the machine affects all of them.
+/// Number of measurements per proxy. The proxies take turns, so that other load on the machine
+/// affects all of them.
 const ROUNDS: usize = 3;
 const WARM_UP_SECONDS: u32 = 2;
 const ROUTED_SERVICES: usize = 20;

@@ -35,7 +35,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Parses `ARCHIVE [SECONDS] [CASE…] [PEER…]`. All cases or peers are selected if none is named.
+    /// Parses `ARCHIVE [SECONDS] [CASE…] [PEER…]`. All cases or peers are selected if none is
+    /// named.
     pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let archive = args.next().ok_or("usage: http-proxy ARCHIVE [SECONDS] [CASE…] [PEER…]")?;
         let mut options =

@@ -1,4 +1,5 @@
-//! The other proxies. Each routes by host, keeps its backend connections open and adds forwarding headers.
+//! The other proxies. Each routes by host, keeps its backend connections open and adds forwarding
+//! headers.
 
 use std::fs;
 use std::net::TcpListener;

@@ -72,7 +72,8 @@ impl Testbed {
         self.dir.path().join(name).display().to_string()
     }
 
-    /// Returns a command for a load generator that resolves [`HOST`] to m1, so that it sends a server name.
+    /// Returns a command for a load generator that resolves [`HOST`] to m1, so that it sends a
+    /// server name.
     pub fn client(&self, program: &str) -> Command {
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#]);

@@ -1,5 +1,6 @@
-//! Fuzzes image loading. Any archive is either loaded (`docker save` or OCI layout format) or rejected. No files are
-//! written outside the store, and loaded images survive a save and load round trip.
+//! Fuzzes image loading. Any archive is either loaded (`docker save` or OCI layout format) or
+//! rejected. No files are written outside the store, and loaded images survive a save and load
+//! round trip.
 
 use std::io::Cursor;
 use std::slice;

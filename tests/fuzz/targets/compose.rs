@@ -1,5 +1,5 @@
-//! Fuzzes the Compose loader. Any files yield a stack or errors, and a rendered stack loads as the same stack.
-//! NUL bytes separate the files in `NAMES`.
+//! Fuzzes the Compose loader. Any files yield a stack or errors, and a rendered stack loads as the
+//! same stack. NUL bytes separate the files in `NAMES`.
 
 use swarm_compose::{LoadOptions, MemoryFiles, Source, env_file, load, render};
 
@@ -20,7 +20,8 @@ pub fn check(text: &str) {
     let Ok(stack) = load(&options) else { return };
     let rendered = render(&options, true).expect("loaded stack should render");
     let files = vec![Source::Stdin(rendered.text.clone())];
-    // The output never contains the data of a secret or config, which may be a variable of an included project.
+    // The output never contains the data of a secret or config, which may be a variable of an
+    // included project.
     if stack.secrets.is_empty() && stack.configs.is_empty() {
         let reloaded = load(&LoadOptions { files, ..options.clone() });
         let reloaded = reloaded.expect("rendered stack should load");

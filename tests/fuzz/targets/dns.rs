@@ -1,5 +1,5 @@
-//! Fuzzes the DNS server and its cache. Any query yields a well-formed reply or none, and upstream replies are arbitrary
-//! too. Input layout: transport flag, query length, query, upstream reply.
+//! Fuzzes the DNS server and its cache. Any query yields a well-formed reply or none, and upstream
+//! replies are arbitrary too. Input layout: transport flag, query length, query, upstream reply.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};

@@ -1,5 +1,5 @@
-//! Fuzzes the Dockerfile and `.dockerignore` parsers. Any text can either be planned and expanded, or yields one error
-//! with a line number.
+//! Fuzzes the Dockerfile and `.dockerignore` parsers. Any text can either be planned and expanded,
+//! or yields one error with a line number.
 
 use swarm_dockerfile::{Dockerfile, Ignore, excerpt, parse_trigger};
 

@@ -1,8 +1,9 @@
-//! Builds tar archives from a compact encoding, because a fuzzer cannot guess header checksums or file digests.
+//! Builds tar archives from a compact encoding, because a fuzzer cannot guess header checksums or
+//! file digests.
 //!
-//! Bytes that are invalid in UTF-8 separate the entries and their fields: type (followed by a header offset and the
-//! bytes to write there), name, link target and content. Other such bytes are placeholders for the digests of earlier
-//! files.
+//! Bytes that are invalid in UTF-8 separate the entries and their fields: type (followed by a
+//! header offset and the bytes to write there), name, link target and content. Other such bytes are
+//! placeholders for the digests of earlier files.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use tar::{EntryType, Header};

@@ -1,4 +1,5 @@
-//! Fuzzes layer import. Any archive is either imported or rejected, and no files are written outside the store.
+//! Fuzzes layer import. Any archive is either imported or rejected, and no files are written
+//! outside the store.
 
 use std::io::Cursor;
 

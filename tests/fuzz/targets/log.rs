@@ -1,6 +1,6 @@
-//! Fuzzes container logs. All output can be read back line by line, in full or as a tail, and a corrupt log is read up
-//! to the corruption. The first three input bytes select the mode, the tail length and the offset at which the input is
-//! split.
+//! Fuzzes container logs. All output can be read back line by line, in full or as a tail, and a
+//! corrupt log is read up to the corruption. The first three input bytes select the mode, the tail
+//! length and the offset at which the input is split.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Fuzzes the path normalization of the HTTP proxy. The result is stable, and no interpretation of it has a dot segment.
+//! Fuzzes the path normalization of the HTTP proxy. The result is stable, and no interpretation of
+//! it has a dot segment.
 
 use swarm_http_proxy::path::{comparable, interpretations, normalize};
 

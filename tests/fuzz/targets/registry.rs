@@ -1,5 +1,6 @@
-//! Fuzzes the registry client: a pull must terminate for any responses. The first input byte selects the authentication
-//! method. The rest is one response per connection, separated by a byte that is invalid in UTF-8.
+//! Fuzzes the registry client: a pull must terminate for any responses. The first input byte
+//! selects the authentication method. The rest is one response per connection, separated by a byte
+//! that is invalid in UTF-8.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,8 +17,8 @@ use crate::{generator, store};
 const PORT: u16 = 5000;
 /// First byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 22;
-/// Maximum step of the paused clock. Tokio advances it whenever all tasks are idle, even during network I/O, so short
-/// waits would otherwise trigger timeouts.
+/// Maximum step of the paused clock. Tokio advances it whenever all tasks are idle, even during
+/// network I/O, so short waits would otherwise trigger timeouts.
 const TICK_INTERVAL: Duration = Duration::from_millis(20);
 /// Separator between the head and the body of an HTTP message.
 const HEADER_END: &[u8] = b"\r\n\r\n";
@@ -50,8 +51,8 @@ pub fn check(input: &[u8]) {
     });
 }
 
-/// Responses with the digests of their bodies. A response may reference the digests of later responses, which are
-/// numbered from the end.
+/// Responses with the digests of their bodies. A response may reference the digests of later
+/// responses, which are numbered from the end.
 type Responses = VecDeque<(String, Vec<u8>)>;
 
 fn responses(input: &[u8]) -> Responses {
@@ -84,7 +85,8 @@ async fn serve(listener: &TcpListener, responses: &mut Responses) -> io::Error {
     }
 }
 
-/// Reads one request and sends the response with the requested digest, or else the next response. TLS is not supported.
+/// Reads one request and sends the response with the requested digest, or else the next response.
+/// TLS is not supported.
 async fn respond(mut client: TcpStream, responses: &mut Responses) -> io::Result<()> {
     let mut request = Vec::new();
     while body_offset(&request).is_none() {

@@ -1,5 +1,6 @@
-//! Fuzzes the verification of signatures and the parsing of keys. The input is the annotations of a layer in JSON, a line
-//! break, and its content. The corpus contains the recorded keyless signatures, and no input may yield another signer.
+//! Fuzzes the verification of signatures and the parsing of keys. The input is the annotations of a
+//! layer in JSON, a line break, and its content. The corpus contains the recorded keyless
+//! signatures, and no input may yield another signer.
 
 use std::sync::LazyLock;
 

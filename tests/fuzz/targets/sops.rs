@@ -1,4 +1,5 @@
-//! Fuzzes the decryption of SOPS files. Any text either decrypts, or yields an error. The corpus is encrypted to `KEY`.
+//! Fuzzes the decryption of SOPS files. Any text either decrypts, or yields an error. The corpus is
+//! encrypted to `KEY`.
 
 use std::sync::LazyLock;
 

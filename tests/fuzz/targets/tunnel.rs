@@ -1,5 +1,6 @@
-//! Fuzzes the encrypted network data path. Packets from a peer node, an unknown host or a container are either forwarded
-//! intact or dropped. The first input byte selects the sender, followed by length-prefixed packets.
+//! Fuzzes the encrypted network data path. Packets from a peer node, an unknown host or a container
+//! are either forwarded intact or dropped. The first input byte selects the sender, followed by
+//! length-prefixed packets.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::LazyLock;

@@ -1,7 +1,8 @@
 //! A real Docker Engine, the reference for differential tests.
 //!
-//! The engine runs in private network, mount and PID namespaces, so it cannot reach other hosts and everything that it
-//! starts exits with it. It has no firewall rules and no private cgroup: tests create objects but do not start containers.
+//! The engine runs in private network, mount and PID namespaces, so it cannot reach other hosts and
+//! everything that it starts exits with it. It has no firewall rules and no private cgroup: tests
+//! create objects but do not start containers.
 
 use std::process::Command;
 

@@ -1,5 +1,6 @@
-//! Runs a scripted scenario that creates a small swarm through the API and then queries it. `{NAME}` in a step expands
-//! to the ID of the object created by the step with that name, or to an ID recorded by [`wait_and_record_ids`].
+//! Runs a scripted scenario that creates a small swarm through the API and then queries it.
+//! `{NAME}` in a step expands to the ID of the object created by the step with that name, or to an
+//! ID recorded by [`wait_and_record_ids`].
 
 use std::collections::BTreeMap;
 
@@ -91,7 +92,8 @@ fn update(docker: &Docker, service: &str, body: &Value) {
     });
 }
 
-/// Waits for the services to converge and records the IDs of the resulting tasks, node and containers.
+/// Waits for the services to converge and records the IDs of the resulting tasks, node and
+/// containers.
 fn wait_and_record_ids(docker: &Docker, placeholders: &mut Placeholders) {
     let web = wait_for_tasks(docker, "web", "running", 2);
     let plain = wait_for_tasks(docker, "plain", "running", 1);

@@ -1,4 +1,5 @@
-//! Reduces a JSON response to its shape: the keys, the type of each value, and the format of each string.
+//! Reduces a JSON response to its shape: the keys, the type of each value, and the format of each
+//! string.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -113,8 +114,8 @@ fn compare(path: &str, reference: &Value, actual: &Value, diffs: &mut Vec<String
     }
 }
 
-/// Returns whether two string formats match. Plain text may be empty on either side, whereas timestamps, addresses and
-/// IDs may not.
+/// Returns whether two string formats match. Plain text may be empty on either side, whereas
+/// timestamps, addresses and IDs may not.
 fn is_compatible(reference: &str, actual: &str) -> bool {
     let is_plain = |shape: &str| shape.split('|').all(|format| matches!(format, "text" | "empty"));
     let actual: Vec<&str> = actual.split('|').collect();

@@ -1,7 +1,8 @@
 //! Comparison of benchmark results with a stored baseline.
 //!
-//! If both were measured against the same peer, the leads over that peer are compared, which mostly cancels the speed
-//! of the machine. Otherwise the values are compared, which requires a baseline from the same machine.
+//! If both were measured against the same peer, the leads over that peer are compared, which mostly
+//! cancels the speed of the machine. Otherwise the values are compared, which requires a baseline
+//! from the same machine.
 
 use anyhow::{Result, ensure};
 

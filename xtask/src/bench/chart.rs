@@ -1,4 +1,5 @@
-//! SVG bar charts that compare this project with its peer. Each pair of bars has its own scale, which starts at zero.
+//! SVG bar charts that compare this project with its peer. Each pair of bars has its own scale,
+//! which starts at zero.
 
 use super::metric::SUBJECT;
 use super::report::Report;

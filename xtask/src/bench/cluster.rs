@@ -1,9 +1,10 @@
-//! `cargo xtask bench cluster [NODES] [TASKS] [IDLE_SECONDS]`: a lab of one manager and many workers runs one service on an
-//! overlay network. Reports the start time per task relative to a single node, the CPU usage during the start and while
-//! idle, the duration and findings of `doctor`, and the logged warnings.
+//! `cargo xtask bench cluster [NODES] [TASKS] [IDLE_SECONDS]`: a lab of one manager and many
+//! workers runs one service on an overlay network. Reports the start time per task relative to a
+//! single node, the CPU usage during the start and while idle, the duration and findings of
+//! `doctor`, and the logged warnings.
 //!
-//! If `SWARM_BIN_DIR` is set, it measures the binaries in that directory and skips the release build. `SWARM_LAB` selects
-//! the name of the lab.
+//! If `SWARM_BIN_DIR` is set, it measures the binaries in that directory and skips the release
+//! build. `SWARM_LAB` selects the name of the lab.
 
 pub(super) mod cpu;
 mod diagnostics;
@@ -26,7 +27,8 @@ const DEFAULT_TASKS_PER_NODE: usize = 10;
 const DEFAULT_IDLE_SECONDS: usize = 60;
 /// Size of the service on a single node, as in `cargo xtask bench`.
 const REFERENCE_TASKS: usize = 100;
-/// Time between the start of the last task and the idle measurement, in which the nodes apply the last changes.
+/// Time between the start of the last task and the idle measurement, in which the nodes apply the
+/// last changes.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const NETWORK: &str = "bench-net";
 const CREATE_NETWORK_ARGS: [&str; 7] =

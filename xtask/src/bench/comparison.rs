@@ -1,5 +1,5 @@
-//! `cargo xtask bench` without a subcommand: measures this project and Docker alternately, and then publishes the
-//! results, saves them, or compares them with a baseline.
+//! `cargo xtask bench` without a subcommand: measures this project and Docker alternately, and then
+//! publishes the results, saves them, or compares them with a baseline.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -64,7 +64,8 @@ fn parse_runs(text: &str) -> Result<NonZeroUsize> {
     runs.with_context(|| format!("invalid number of runs {text:?}: expected a positive integer"))
 }
 
-/// Runs the comparison. The page is updated only if the results have a peer and no other destination.
+/// Runs the comparison. The page is updated only if the results have a peer and no other
+/// destination.
 pub fn run(args: &[String]) -> Result<()> {
     let options = Options::parse(args)?;
 

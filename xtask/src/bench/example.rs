@@ -10,8 +10,8 @@ use super::report::{Metric, Report};
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
-/// Runs an example from the end-to-end test package against the release binaries, and prints the report. The example
-/// creates its own labs. Requires root.
+/// Runs an example from the end-to-end test package against the release binaries, and prints the
+/// report. The example creates its own labs. Requires root.
 pub fn run_lab_example(example: &str, report: Report) -> Result<()> {
     run_lab_example_with_args(example, &[], report)
 }
@@ -28,7 +28,8 @@ pub fn run_lab_example_with_args(example: &str, args: &[String], mut report: Rep
     Ok(())
 }
 
-/// Builds the release binaries and the demo images. Returns the directory of the binaries and the nginx image archive.
+/// Builds the release binaries and the demo images. Returns the directory of the binaries and the
+/// nginx image archive.
 pub fn prepare_with_nginx_image() -> Result<(PathBuf, PathBuf)> {
     setup::run(setup::Purpose::Bench)?;
     workspace::build_release()?;
@@ -42,8 +43,8 @@ pub fn prepare_with_nginx_image() -> Result<(PathBuf, PathBuf)> {
     Ok((bin_dir, images.join("nginx.tar")))
 }
 
-/// Builds a package's example in release mode and runs it after `prepare` has configured the command. Output lines that
-/// are not metrics are printed unchanged.
+/// Builds a package's example in release mode and runs it after `prepare` has configured the
+/// command. Output lines that are not metrics are printed unchanged.
 pub fn measure(
     package: &str,
     example: &str,

@@ -1,5 +1,6 @@
-//! `cargo xtask bench failover [ROUNDS]`: a lab of three managers and one worker. Reports the CPU usage of the empty
-//! cluster, and the time from killing the leader's process until the next request through another manager has succeeded.
+//! `cargo xtask bench failover [ROUNDS]`: a lab of three managers and one worker. Reports the CPU
+//! usage of the empty cluster, and the time from killing the leader's process until the next
+//! request through another manager has succeeded.
 //!
 //! `SWARM_BIN_DIR` and `SWARM_LAB` apply as in [`super::cluster`].
 
@@ -95,7 +96,8 @@ fn wait_for_leader(lab: &Lab) -> Result<&'static str> {
     }
 }
 
-/// Kills the leader, and returns the seconds until `request` has succeeded. The surviving managers take turns.
+/// Kills the leader, and returns the seconds until `request` has succeeded. The surviving managers
+/// take turns.
 fn measure_failover(lab: &Lab, request: Request, round: usize) -> Result<f64> {
     let leader = wait_for_leader(lab)?;
     let survivors: Vec<&str> = MANAGERS.into_iter().filter(|name| *name != leader).collect();

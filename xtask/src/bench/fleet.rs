@@ -1,5 +1,5 @@
-//! `cargo xtask bench fleet [AGENTS] [TASKS]`: assigns many tasks to a simulated cluster in one burst. Runs
-//! `tests/fleet`, which documents the simulation.
+//! `cargo xtask bench fleet [AGENTS] [TASKS]`: assigns many tasks to a simulated cluster in one
+//! burst. Runs `tests/fleet`, which documents the simulation.
 
 use std::process::Command;
 

@@ -1,5 +1,6 @@
-//! `cargo xtask bench flood [SECONDS]`: floods a manager in a lab and fails if it misses a target. If `SWARM_BIN_DIR` is
-//! set, it measures the binaries in that directory and skips the release build.
+//! `cargo xtask bench flood [SECONDS]`: floods a manager in a lab and fails if it misses a target.
+//! If `SWARM_BIN_DIR` is set, it measures the binaries in that directory and skips the release
+//! build.
 
 use anyhow::{Context, Result, ensure};
 

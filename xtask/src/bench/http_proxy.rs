@@ -1,5 +1,5 @@
-//! `cargo xtask bench http-proxy`: compares the HTTP ingress with Traefik, HAProxy and nginx. Runs an example from the
-//! end-to-end test package. Requires root.
+//! `cargo xtask bench http-proxy`: compares the HTTP ingress with Traefik, HAProxy and nginx. Runs
+//! an example from the end-to-end test package. Requires root.
 
 use anyhow::Result;
 
@@ -7,7 +7,8 @@ use super::example;
 use super::report::Report;
 use crate::setup;
 
-/// Runs the benchmark in a new lab. `selection` has the duration, cases and peers, which the example parses.
+/// Runs the benchmark in a new lab. `selection` has the duration, cases and peers, which the
+/// example parses.
 pub fn run(selection: &[String]) -> Result<()> {
     let (bin_dir, archive) = example::prepare_with_nginx_image()?;
     setup::tools::install(&["proxy-peers", "traefik"])?;

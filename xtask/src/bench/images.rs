@@ -1,5 +1,5 @@
-//! Benchmarks image builds, pushes and pulls with the Docker CLI against each system, and with `buildah` and `skopeo` on
-//! the same machine.
+//! Benchmarks image builds, pushes and pulls with the Docker CLI against each system, and with
+//! `buildah` and `skopeo` on the same machine.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Creates clusters of the system and runs all cases. The last cluster, with three nodes, remains up.
+/// Creates clusters of the system and runs all cases. The last cluster, with three nodes, remains
+/// up.
 pub fn run_all(system: &mut dyn System, report: &mut Report) -> Result<()> {
     let mut nodes_up = 0;
     for &(nodes, tasks, runs) in CASES {

@@ -1,4 +1,5 @@
-//! Process memory as proportional set size (PSS), which divides shared pages among the processes that map them.
+//! Process memory as proportional set size (PSS), which divides shared pages among the processes
+//! that map them.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +14,8 @@ use crate::process::capture;
 pub struct MemoryUsage {
     /// Total of all daemons.
     pub daemons_kib: u64,
-    /// The part of `daemons_kib` that is not backed by a file, which the kernel cannot reclaim without swap.
+    /// The part of `daemons_kib` that is not backed by a file, which the kernel cannot reclaim
+    /// without swap.
     pub anonymous_kib: u64,
     /// Total of the helper processes, such as the DNS server.
     pub helpers_kib: u64,
@@ -33,7 +35,8 @@ impl MemoryUsage {
     }
 }
 
-/// Removes executables from the page cache. One that was just written has more resident pages than one read from disk.
+/// Removes executables from the page cache. One that was just written has more resident pages than
+/// one read from disk.
 pub fn evict(executables: &[PathBuf]) -> Result<()> {
     for path in executables {
         // The kernel drops only clean pages.

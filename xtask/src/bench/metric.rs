@@ -20,8 +20,8 @@ pub struct Metric {
 }
 
 impl Metric {
-    /// Parses a line of benchmark output: tab-separated name, unit and comma-separated samples. Returns `None` for any
-    /// other line.
+    /// Parses a line of benchmark output: tab-separated name, unit and comma-separated samples.
+    /// Returns `None` for any other line.
     pub fn parse(text: &str) -> Option<Self> {
         let [label, unit, values] = text.split('\t').collect::<Vec<_>>()[..] else { return None };
         let values = values.split(',').map(|value| value.parse().ok()).collect::<Option<_>>()?;
@@ -71,8 +71,8 @@ pub fn median(values: &[f64]) -> f64 {
     sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
-/// Returns how many times better `value` is than `reference`. Higher values are better for rates, such as `MB/s` and
-/// `requests per CPU second`, and lower values for all other units.
+/// Returns how many times better `value` is than `reference`. Higher values are better for rates,
+/// such as `MB/s` and `requests per CPU second`, and lower values for all other units.
 pub fn lead(unit: &str, value: f64, reference: f64) -> f64 {
     let is_rate = unit.ends_with("/s") || unit.ends_with(" second");
     if value == reference {

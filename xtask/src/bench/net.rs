@@ -1,4 +1,5 @@
-//! `cargo xtask bench net`: benchmarks the data plane and the DNS server with examples from their packages. Requires root.
+//! `cargo xtask bench net`: benchmarks the data plane and the DNS server with examples from their
+//! packages. Requires root.
 
 use anyhow::{Result, bail};
 
@@ -17,8 +18,8 @@ const BENCHMARKS: [(&str, &str, &str); 4] = [
 /// DNS load generator and reference server. Package and binary names are identical.
 const DNS_TOOLS: [&str; 2] = ["dnsperf", "nsd"];
 
-/// Runs the named benchmarks, or all of them: `balance` (virtual IP overhead), `changes` (cost of a change with many
-/// services), `streams` (plain and encrypted throughput) and `dns` (query rate).
+/// Runs the named benchmarks, or all of them: `balance` (virtual IP overhead), `changes` (cost of a
+/// change with many services), `streams` (plain and encrypted throughput) and `dns` (query rate).
 pub fn run(names: &[String]) -> Result<()> {
     let available = BENCHMARKS.map(|(name, ..)| name);
     if let Some(unknown) = names.iter().find(|name| !available.contains(&name.as_str())) {

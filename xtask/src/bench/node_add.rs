@@ -1,4 +1,5 @@
-//! `cargo xtask bench node-add`: installs the release package on five lab hosts over SSH. Requires root.
+//! `cargo xtask bench node-add`: installs the release package on five lab hosts over SSH. Requires
+//! root.
 
 use anyhow::Result;
 

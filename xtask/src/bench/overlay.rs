@@ -1,4 +1,5 @@
-//! Throughput of one TCP stream between tasks on different nodes. The host's `iperf3` runs in their network namespaces.
+//! Throughput of one TCP stream between tasks on different nodes. The host's `iperf3` runs in their
+//! network namespaces.
 
 use std::process::{Command, Stdio};
 
@@ -34,7 +35,8 @@ struct IperfTotal {
 /// Measures a plain network and, for this project, an encrypted one. Requires two or more
 /// nodes, so that the two tasks are spread.
 pub fn measure(system: &dyn System, report: &mut Report) -> Result<()> {
-    // This project encrypts by default. Docker's encryption requires IPsec support that many test machines lack.
+    // This project encrypts by default. Docker's encryption requires IPsec support that many test
+    // machines lack.
     let cases = if system.name() == SUBJECT {
         vec![("plain", "10.211.0", Some("--opt=encrypted=false")), ("encrypted", "10.211.1", None)]
     } else {

@@ -14,7 +14,8 @@ use crate::{process, setup};
 pub const DEFAULT_SCRIPT: &str = "xtask/peers/docker-swarm-lab";
 const MIN_VERSION: [u32; 3] = [28, 5, 2];
 
-/// Name of the directory in which the script stores daemon data. It appears in each daemon's command line.
+/// Name of the directory in which the script stores daemon data. It appears in each daemon's
+/// command line.
 const LAB_DIR: &str = "docker-swarm-lab";
 
 /// A custom script may disable this sysctl. The previous value is restored afterward.
@@ -51,7 +52,8 @@ impl Docker {
     }
 }
 
-/// Returns the version in the output of `dockerd --version`. Older engines are slower, and would inflate the lead.
+/// Returns the version in the output of `dockerd --version`. Older engines are slower, and would
+/// inflate the lead.
 fn supported_version(output: &str) -> Result<&str> {
     // For example, `Docker version 28.5.2, build 89c5e8f`.
     let version = output.split([' ', '+', ',', '-']).nth(2).unwrap_or_default();

@@ -86,7 +86,8 @@ impl Report {
         Some(self.series(label, metric::SUBJECT)?.lead_over(&peer))
     }
 
-    /// Formats a table with one row per metric and one column per system. With two systems, adds this project's lead.
+    /// Formats a table with one row per metric and one column per system. With two systems, adds
+    /// this project's lead.
     pub fn table(&self) -> String {
         let systems = self.systems();
         let labels = self.labels();

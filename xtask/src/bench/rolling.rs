@@ -1,5 +1,6 @@
-//! `cargo xtask bench rolling`: measures the client impact of rolling updates, a node drain and a node failure on an
-//! nginx service. Runs an example from the end-to-end test package. Requires root.
+//! `cargo xtask bench rolling`: measures the client impact of rolling updates, a node drain and a
+//! node failure on an nginx service. Runs an example from the end-to-end test package. Requires
+//! root.
 
 use std::num::NonZeroU32;
 

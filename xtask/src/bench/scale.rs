@@ -1,6 +1,6 @@
-//! `cargo xtask bench scale [SERVICES]`: checks whether start time degrades with hundreds of services on one network.
-//! Services with two tasks each are created sequentially on three nodes. The run is repeated, because the 99th
-//! percentile of only 50 samples would be the maximum.
+//! `cargo xtask bench scale [SERVICES]`: checks whether start time degrades with hundreds of
+//! services on one network. Services with two tasks each are created sequentially on three nodes.
+//! The run is repeated, because the 99th percentile of only 50 samples would be the maximum.
 
 use anyhow::{Context, Result};
 

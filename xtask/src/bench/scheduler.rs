@@ -1,5 +1,5 @@
-//! `cargo xtask bench scheduler`: measures scheduler throughput, and the cost of a small scale-up in a cluster with a
-//! million tasks. Runs examples from the scheduler and manager packages.
+//! `cargo xtask bench scheduler`: measures scheduler throughput, and the cost of a small scale-up
+//! in a cluster with a million tasks. Runs examples from the scheduler and manager packages.
 
 use anyhow::Result;
 

@@ -1,5 +1,6 @@
-//! `cargo xtask bench trust [DIRECTORY]`: the time that a signature rule adds to a deployment and to a restart, and the
-//! memory of an idle daemon, compared with the binaries of an earlier release in `DIRECTORY`.
+//! `cargo xtask bench trust [DIRECTORY]`: the time that a signature rule adds to a deployment and
+//! to a restart, and the memory of an idle daemon, compared with the binaries of an earlier release
+//! in `DIRECTORY`.
 //!
 //! `SWARM_BIN_DIR` and `SWARM_LAB` apply as in [`super::cluster`].
 
@@ -15,7 +16,8 @@ use super::report::{Metric, Report};
 use super::system::{IMAGE, Swarmd, System};
 use crate::process;
 
-/// Number of services with and without a rule. Each has its own repository, so no verification is cached.
+/// Number of services with and without a rule. Each has its own repository, so no verification is
+/// cached.
 const SERVICES: usize = 15;
 /// Number of daemon starts for the memory measurement.
 const MEMORY_RUNS: usize = 3;
@@ -64,7 +66,8 @@ fn measure_times(swarmd: &mut Swarmd, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Measures the services alternately without a rule (even indexes) and with one, so that noise affects both.
+/// Measures the services alternately without a rule (even indexes) and with one, so that noise
+/// affects both.
 fn measure_pairs(
     report: &mut Report,
     name: &str,
@@ -84,7 +87,8 @@ fn measure_pairs(
     Ok(())
 }
 
-/// Pushes and signs an image, and returns the time until the managers have accepted a service with it.
+/// Pushes and signs an image, and returns the time until the managers have accepted a service with
+/// it.
 fn deploy(swarmd: &Swarmd, index: usize) -> Result<Duration> {
     let image = format!("{}/app{index}:1", PREFIXES[index % 2]);
     let name = format!("app{index}");

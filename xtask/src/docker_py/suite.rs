@@ -12,8 +12,8 @@ use crate::setup::python;
 
 /// Last release of the library that includes its integration tests.
 const TESTS_RELEASE: &str = "docker==7.0.0";
-/// Test dependencies. The client library is newer than the tests, because the matching release is incompatible with the
-/// current `requests`.
+/// Test dependencies. The client library is newer than the tests, because the matching release is
+/// incompatible with the current `requests`.
 const PACKAGES: [&str; 7] = [
     "docker==7.2.0",
     "paramiko==5.1.0",
@@ -75,7 +75,8 @@ impl Suite {
         self.dir.join("environment")
     }
 
-    /// Runs the tests against the daemon on `socket`. Returns the tests that did not pass, with the reasons.
+    /// Runs the tests against the daemon on `socket`. Returns the tests that did not pass, with the
+    /// reasons.
     pub fn run(&self, area: &str, tests: &[String], socket: &Path) -> Result<Vec<String>> {
         let home = self.dir.join("home");
         // Leftovers from an interrupted run would affect the tests.
@@ -106,7 +107,8 @@ impl Suite {
     }
 }
 
-/// Returns the tests that pytest's summary does not report as passed. A teardown error is also a failure.
+/// Returns the tests that pytest's summary does not report as passed. A teardown error is also a
+/// failure.
 fn parse_failures(tests: &[String], stdout: &str) -> Vec<String> {
     let mut passed = BTreeSet::new();
     let mut failed = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! The files that make a directory of packages installable: `SHA256SUMS` and the script that verifies it.
+//! The files that make a directory of packages installable: `SHA256SUMS` and the script that
+//! verifies it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

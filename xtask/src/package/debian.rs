@@ -1,4 +1,5 @@
-//! The Debian package: the installation tree under `/usr`, plus maintainer scripts that start and restart the daemon.
+//! The Debian package: the installation tree under `/usr`, plus maintainer scripts that start and
+//! restart the daemon.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

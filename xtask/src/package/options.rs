@@ -70,7 +70,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Parses the shared flags, and passes each of the `extra_flags` with its value to `handle_extra`.
+    /// Parses the shared flags, and passes each of the `extra_flags` with its value to
+    /// `handle_extra`.
     pub fn parse(
         args: &[String],
         extra_flags: &[&str],
@@ -109,7 +110,8 @@ impl Options {
         created.with_context(|| format!("failed to create {}", output.display()))
     }
 
-    /// Returns the version for dpkg and RPM, which sort a pre-release first only if it follows a tilde.
+    /// Returns the version for dpkg and RPM, which sort a pre-release first only if it follows a
+    /// tilde.
     pub fn package_version(&self) -> String {
         self.version.replace('-', "~")
     }

@@ -1,4 +1,5 @@
-//! The RPM package: the installation tree under `/usr`, plus the scriptlets in `deploy/rpm/swarmd.spec`.
+//! The RPM package: the installation tree under `/usr`, plus the scriptlets in
+//! `deploy/rpm/swarmd.spec`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, the systemd units, man pages,
-//! shell completions and the install script. Debug symbols are written to a sibling directory.
+//! Installation tree, laid out as under a prefix such as `/usr/local`: stripped binaries, the
+//! systemd units, man pages, shell completions and the install script. Debug symbols are written to
+//! a sibling directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,8 @@ const COMPLETIONS: [(&str, &str); 3] = [
 const MAN_DIR: &str = "share/man/man1";
 /// Script that the installers copy to `bin/docker` if the host has no Docker CLI.
 const DOCKER_STUB_PATH: &str = "share/swarm/docker-stub";
-/// Definitions of the cluster ports: the file in `deploy/firewall` and `share/swarm`, and where the firewall reads it.
+/// Definitions of the cluster ports: the file in `deploy/firewall` and `share/swarm`, and where the
+/// firewall reads it.
 const FIREWALL_FILES: [(&str, &str); 2] = [
     ("ufw-profile", UFW_PROFILE_PATH),
     ("firewalld-service.xml", "usr/lib/firewalld/services/swarmd.xml"),
@@ -72,7 +74,8 @@ impl InstallTree {
         Ok(tree)
     }
 
-    /// Creates a sibling directory that has the files under `usr`, as a package manager installs them.
+    /// Creates a sibling directory that has the files under `usr`, as a package manager installs
+    /// them.
     pub fn create_system_root(&self, name: &str) -> Result<PathBuf> {
         let root = self.root.with_file_name(name);
         let usr = root.join("usr");

@@ -13,7 +13,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum response size in bytes. All demo pages are smaller.
 const MAX_RESPONSE_SIZE: u64 = 1 << 20;
 
-/// Returns the body of `GET /` for `host` on port 80 of `address`, retrying until the timeout expires.
+/// Returns the body of `GET /` for `host` on port 80 of `address`, retrying until the timeout
+/// expires.
 pub fn fetch(address: &str, host: &str) -> Result<String> {
     let peer: SocketAddr = format!("{address}:80").parse().context("invalid address")?;
     let deadline = Instant::now() + TIMEOUT;

@@ -12,7 +12,8 @@ use crate::setup::{python, rust_std};
 use crate::workspace::{self, cargo};
 use crate::{process, setup};
 
-/// Zig provides musl and a C compiler for it on every architecture. `cargo-zigbuild` makes Cargo use them.
+/// Zig provides musl and a C compiler for it on every architecture. `cargo-zigbuild` makes Cargo
+/// use them.
 const ZIG_PACKAGES: [&str; 2] = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"];
 
 /// A Cargo profile.
@@ -50,7 +51,8 @@ impl FromStr for Profile {
     }
 }
 
-/// Builds the binaries of the packages, which link glibc and libseccomp dynamically, and returns their directory.
+/// Builds the binaries of the packages, which link glibc and libseccomp dynamically, and returns
+/// their directory.
 pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let mut command = cargo_build("build", profile);
     command.args(workspace::metadata()?.release_flags());
@@ -68,8 +70,8 @@ pub fn build_binaries(architecture: Architecture, profile: Profile) -> Result<Pa
     profile.bin_dir(Some(&target))
 }
 
-/// Builds `swarmctl` with musl and returns its path. A static glibc would still load the NSS modules of the machine on
-/// which it runs, and those work only with the same glibc version.
+/// Builds `swarmctl` with musl and returns its path. A static glibc would still load the NSS
+/// modules of the machine on which it runs, and those work only with the same glibc version.
 pub fn build_static_swarmctl(architecture: Architecture, profile: Profile) -> Result<PathBuf> {
     let target = format!("{architecture}-unknown-linux-musl");
     let mut command = cargo_build("zigbuild", profile);

@@ -38,7 +38,8 @@ impl CargoTool {
         command
     }
 
-    /// Installs the tool if it is missing. Compiling it takes minutes, so conda-forge's build is preferred.
+    /// Installs the tool if it is missing. Compiling it takes minutes, so conda-forge's build is
+    /// preferred.
     pub fn install(self) -> Result<()> {
         if self.is_installed() {
             return Ok(());

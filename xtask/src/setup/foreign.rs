@@ -1,5 +1,5 @@
-//! Debian packages of another architecture. They are extracted instead of installed, and their lists are kept in the
-//! target directory, so the configuration of dpkg and apt does not change.
+//! Debian packages of another architecture. They are extracted instead of installed, and their
+//! lists are kept in the target directory, so the configuration of dpkg and apt does not change.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,7 +34,8 @@ impl ForeignPackages {
         process::capture(self.command("apt-cache").args(["depends", "--important", package]))
     }
 
-    /// Extracts packages into the new directory `dir`, which exists only after all have been extracted.
+    /// Extracts packages into the new directory `dir`, which exists only after all have been
+    /// extracted.
     pub fn extract(&self, packages: &[&str], dir: &Path) -> Result<()> {
         let partial = self.state_dir.join("partial");
         if partial.exists() {

@@ -1,5 +1,5 @@
-//! Prevents Debian packages from starting services, which could interfere with tests. A policy blocks service starts
-//! during installation, and the services are then disabled at boot.
+//! Prevents Debian packages from starting services, which could interfere with tests. A policy
+//! blocks service starts during installation, and the services are then disabled at boot.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,8 @@ use anyhow::{Context, Result};
 
 use crate::process;
 
-/// Script that Debian maintainer scripts consult before starting a service. Exit code 101 denies the start.
+/// Script that Debian maintainer scripts consult before starting a service. Exit code 101 denies
+/// the start.
 const POLICY_PATH: &str = "/usr/sbin/policy-rc.d";
 /// Marker line that identifies a policy left behind by a killed run.
 const MARKER: &str = "# cargo xtask setup: starts nothing while it installs packages.";

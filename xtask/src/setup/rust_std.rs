@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use super::conda;
 use crate::{process, workspace};
 
-/// Makes a Cargo build command compile for `target`. The standard library is installed with rustup if possible, and is
-/// otherwise built from conda-forge's copy of its source.
+/// Makes a Cargo build command compile for `target`. The standard library is installed with rustup
+/// if possible, and is otherwise built from conda-forge's copy of its source.
 pub fn select_target(cargo: &mut Command, target: &str) -> Result<()> {
     cargo.args(["--target", target]);
     if is_installed(target)? {

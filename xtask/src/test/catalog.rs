@@ -1,8 +1,8 @@
 //! Lists the tests and their requirements without compiling them.
 //!
-//! A test declares what it needs as `#[ignore = "needs root, docker"]`. The sources are scanned line
-//! by line, relying on rustfmt's indentation: a parser would take ten seconds, and would not find
-//! the tests in `proptest!`.
+//! A test declares what it needs as `#[ignore = "needs root, docker"]`. The sources are scanned
+//! line by line, relying on rustfmt's indentation: a parser would take ten seconds, and would not
+//! find the tests in `proptest!`.
 
 use std::fs;
 use std::path::Path;

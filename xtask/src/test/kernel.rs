@@ -1,5 +1,5 @@
-//! Optional kernel features that some tests require. Such a test fails without its feature, so the test run excludes it
-//! and reports it as skipped.
+//! Optional kernel features that some tests require. Such a test fails without its feature, so the
+//! test run excludes it and reports it as skipped.
 
 use std::path::Path;
 use std::process::Command;

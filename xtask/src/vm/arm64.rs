@@ -1,4 +1,5 @@
-//! The `arm64` suite: installs the aarch64 release in an emulated arm64 machine, and runs containers there.
+//! The `arm64` suite: installs the aarch64 release in an emulated arm64 machine, and runs
+//! containers there.
 
 use std::fs;
 use std::path::Path;
@@ -67,7 +68,8 @@ fn fetch_system(dir: &Path) -> Result<()> {
 
 fn emulator(directory: &Path) -> Command {
     let mut command = Command::new(EMULATOR);
-    // This CPU also runs 32-bit programs, and has no pointer authentication, which is slow to emulate.
+    // This CPU also runs 32-bit programs, and has no pointer authentication, which is slow to
+    // emulate.
     command.args(["-accel", "tcg,thread=multi", "-machine", "virt", "-cpu", "cortex-a72"]);
     let parameters = "console=ttyAMA0 panic=-1 quiet TIMEOUT_FACTOR=4";
     command.arg("-append").arg(format!("{parameters} SUITES={GUEST_SUITES}"));

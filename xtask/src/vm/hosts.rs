@@ -1,5 +1,6 @@
-//! The `hosts` suite: installs the Debian package on two emulated servers with systemd, and tests what a lab cannot:
-//! the service manager, a host firewall, reboots and power failures. It requires root, and does not run in CI.
+//! The `hosts` suite: installs the Debian package on two emulated servers with systemd, and tests
+//! what a lab cannot: the service manager, a host firewall, reboots and power failures. It requires
+//! root, and does not run in CI.
 //!
 //! - [`disk`]: builds and caches the machines' disk image.
 //! - [`network`]: the private network, with the operator's workstation and an external server.

@@ -1,4 +1,5 @@
-//! Runs the VM in QEMU. The VM reports on its serial console: one `PASS` or `FAIL` line per check, then `DONE`.
+//! Runs the VM in QEMU. The VM reports on its serial console: one `PASS` or `FAIL` line per check,
+//! then `DONE`.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -45,8 +46,8 @@ fn boots_with_kvm(kernel: &Path) -> bool {
     process::capture(&mut command).is_ok_and(|console| console.contains("Unable to mount root fs"))
 }
 
-/// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails if a check fails, no
-/// check runs, or the VM exits or times out before it finishes.
+/// Boots `vmlinuz` and `initramfs` from `directory`, runs the suites and prints their output. Fails
+/// if a check fails, no check runs, or the VM exits or times out before it finishes.
 pub fn run(directory: &Path, suites: &[&str]) -> Result<()> {
     let mut command = Command::new(EMULATOR);
     let accelerator =

@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 use crate::body::{Body, BodyError};
 use crate::client::ClientInfo;
 
-/// Number of records that may wait for the writer. Further records are dropped, so that requests never wait.
+/// Number of records that may wait for the writer. Further records are dropped, so that requests
+/// never wait.
 const QUEUE_SIZE: usize = 4096;
 /// Maximum size of a field that the client controls.
 const MAX_FIELD_BYTES: usize = 512;

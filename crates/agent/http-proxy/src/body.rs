@@ -1,4 +1,5 @@
-//! The body type of all requests and responses. Empty, constant and forwarded bodies require no allocation.
+//! The body type of all requests and responses. Empty, constant and forwarded bodies require no
+//! allocation.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -29,8 +29,9 @@ const SELF_SIGNED_NAME: &str = "ingress.invalid";
 #[derive(Default)]
 pub struct Certificates {
     by_host: HostMap<Arc<ServerConfig>>,
-    /// For clients that send no server name, such as load balancers. Preferably a certificate for an IP address, which behind
-    /// NAT differs from the local address of a connection, and otherwise a self-signed one.
+    /// For clients that send no server name, such as load balancers. Preferably a certificate for
+    /// an IP address, which behind NAT differs from the local address of a connection, and
+    /// otherwise a self-signed one.
     for_address: Option<Arc<ServerConfig>>,
     tls_challenges: HashMap<String, Arc<ServerConfig>>,
     /// Key authorizations by host and token.
@@ -38,12 +39,14 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Returns the configuration for a server name: that of the exact host, or else of the longest wildcard.
+    /// Returns the configuration for a server name: that of the exact host, or else of the longest
+    /// wildcard.
     pub fn for_name(&self, name: &str) -> Option<&Arc<ServerConfig>> {
         self.by_host.matches(name).next()
     }
 
-    /// Returns the configuration for a client that has connected to `address` and sent no server name.
+    /// Returns the configuration for a client that has connected to `address` and sent no server
+    /// name.
     pub fn for_address(&self, address: IpAddr) -> Option<&Arc<ServerConfig>> {
         self.for_name(&address.to_string()).or(self.for_address.as_ref())
     }
@@ -79,7 +82,8 @@ pub enum LoadError {
     Generate(#[from] rcgen::Error),
 }
 
-/// Creates [`Certificates`]. Keeps the session ticket keys and the parsed certificates between configurations.
+/// Creates [`Certificates`]. Keeps the session ticket keys and the parsed certificates between
+/// configurations.
 pub struct CertificateLoader {
     provider: Arc<CryptoProvider>,
     ticketer: Arc<dyn ProducesTickets>,
@@ -105,7 +109,8 @@ impl CertificateLoader {
         Ok(loader)
     }
 
-    /// Loads the certificates and challenges of `config`. An invalid certificate does not replace its previous version.
+    /// Loads the certificates and challenges of `config`. An invalid certificate does not replace
+    /// its previous version.
     pub fn load(&mut self, config: &Config, errors: &mut Vec<ConfigError>) -> Certificates {
         let mut certificates = Certificates::default();
         let mut previous = std::mem::take(&mut self.loaded);
@@ -178,7 +183,8 @@ impl CertificateLoader {
 
         if !challenge.certificate_pem.is_empty() {
             let (chain, key) = parse(&challenge.certificate_pem, &challenge.key_pem)?;
-            // `CertifiedKey::from_der` would reject the certificate's critical acmeIdentifier extension.
+            // `CertifiedKey::from_der` would reject the certificate's critical acmeIdentifier
+            // extension.
             let key = self.provider.key_provider.load_private_key(key)?;
             let mut config = self.server_config(CertifiedKey::new(chain, key))?;
             config.alpn_protocols = vec![ALPN_ACME.to_vec()];

@@ -197,7 +197,8 @@ fn select(
     }
 }
 
-/// Returns whether a new TLS connection to `host` would not get the certificate of this one (RFC 9110, section 7.4).
+/// Returns whether a new TLS connection to `host` would not get the certificate of this one (RFC
+/// 9110, section 7.4).
 fn is_misdirected(snapshot: &Snapshot, peer: &Peer, host: &str) -> bool {
     if peer.info.scheme == Scheme::Http {
         return false;

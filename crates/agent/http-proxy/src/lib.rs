@@ -1,5 +1,6 @@
-//! HTTP ingress proxy. It terminates TLS, selects a route for each request, runs the route's middleware and forwards the
-//! request to a task. It runs as a separate process (`swarmd-proxy`) so that it survives daemon restarts.
+//! HTTP ingress proxy. It terminates TLS, selects a route for each request, runs the route's
+//! middleware and forwards the request to a task. It runs as a separate process (`swarmd-proxy`) so
+//! that it survives daemon restarts.
 //!
 //! - [`proxy`]: the entry point, which applies a [`Config`] and serves listeners.
 //! - `server`, `limits`: client connections. `handler`: the stages of a request.
@@ -7,7 +8,8 @@
 //! - `snapshot`, `routing`, `certificates`, `host_map`: the compiled configuration.
 //! - [`middleware`], [`access_log`]: the processing of a request between its route and its task.
 //! - [`upstream`]: load balancing, retries and the connections to tasks.
-//! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the messages between them.
+//! - [`process`]: the confined process; [`supervisor`]: the daemon's side; [`protocol`]: the
+//!   messages between them.
 //! - [`log_reader`]: the daemon's reader of the access log.
 //! - [`worker`]: the threads that serve connections.
 //! - [`body`], [`client`], [`response`]: types that all stages of a request use.

@@ -12,7 +12,8 @@ pub const MAX_HEADERS: usize = 100;
 pub const MAX_STREAMS_PER_CONNECTION: u32 = 128;
 
 const MAX_CONNECTIONS: usize = 32_768;
-/// One descriptor for the client, one for the task, and a share of those that HTTP/2 streams and idle pools use.
+/// One descriptor for the client, one for the task, and a share of those that HTTP/2 streams and
+/// idle pools use.
 const DESCRIPTORS_PER_CONNECTION: u64 = 3;
 
 /// Limits on connections and their timeouts.
@@ -20,7 +21,8 @@ const DESCRIPTORS_PER_CONNECTION: u64 = 3;
 pub struct Limits {
     /// Maximum number of client connections.
     pub connections: usize,
-    /// Maximum number of connections from one IPv4 address or IPv6 /64 network, unless it is a trusted proxy.
+    /// Maximum number of connections from one IPv4 address or IPv6 /64 network, unless it is a
+    /// trusted proxy.
     pub connections_per_client: usize,
     /// Maximum number of concurrent HTTP/2 requests, not counting the first of each connection.
     pub streams: usize,
@@ -28,9 +30,11 @@ pub struct Limits {
     pub streams_per_client: usize,
     /// Maximum size of the response data that waits for one client, unless it is a trusted proxy.
     pub unsent_bytes_per_client: usize,
-    /// Maximum number of requests that a connection can cancel before their response in one `check_interval`.
+    /// Maximum number of requests that a connection can cancel before their response in one
+    /// `check_interval`.
     pub cancellations: u32,
-    /// Maximum time for the headers of a request. For the first request, it includes the TLS handshake.
+    /// Maximum time for the headers of a request. For the first request, it includes the TLS
+    /// handshake.
     pub header_timeout: Duration,
     /// Maximum time between requests.
     pub idle_timeout: Duration,
@@ -38,7 +42,8 @@ pub struct Limits {
     pub send_timeout: Duration,
     /// Maximum time between requests on an HTTP/1.1 connection during a shutdown.
     pub shutdown_idle_timeout: Duration,
-    /// Interval at which each connection's timeouts are checked. A timeout can be late by up to two intervals.
+    /// Interval at which each connection's timeouts are checked. A timeout can be late by up to two
+    /// intervals.
     pub check_interval: Duration,
 }
 
@@ -57,7 +62,8 @@ impl Default for Limits {
             unsent_bytes_per_client: 128 << 20,
             cancellations: 500,
             header_timeout: Duration::from_secs(15),
-            // Longer than the 60 seconds of common load balancers, so that they close idle connections first.
+            // Longer than the 60 seconds of common load balancers, so that they close idle
+            // connections first.
             idle_timeout: Duration::from_secs(90),
             send_timeout: Duration::from_secs(60),
             shutdown_idle_timeout: Duration::from_secs(5),

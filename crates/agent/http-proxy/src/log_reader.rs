@@ -1,5 +1,5 @@
-//! The daemon's reader of the access log. The proxy owns the directory, so its contents are not trusted. All functions are
-//! blocking.
+//! The daemon's reader of the access log. The proxy owns the directory, so its contents are not
+//! trusted. All functions are blocking.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -14,7 +14,8 @@ use crate::protocol::ACCESS_LOG_FILES;
 
 /// Maximum length of a line in bytes. Longer ones are skipped.
 const MAX_LINE_BYTES: u64 = 16 << 10;
-/// Maximum number of bytes that are examined to find the last lines. Exceeds the size of both files.
+/// Maximum number of bytes that are examined to find the last lines. Exceeds the size of both
+/// files.
 const MAX_SCAN_BYTES: usize = 64 << 20;
 /// Number of bytes that one call of [`LogReader::read`] examines.
 const BATCH_BYTES: usize = 128 << 10;

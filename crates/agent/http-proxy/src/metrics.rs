@@ -20,7 +20,8 @@ pub struct ProcessMetrics {
     pub rejected_connections: u64,
 }
 
-/// Totals of the routes of one service that have the same host and path, since the proxy first served them.
+/// Totals of the routes of one service that have the same host and path, since the proxy first
+/// served them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct RouteMetrics {
     /// Name of the service. Empty for the requests without a route.
@@ -31,7 +32,8 @@ pub struct RouteMetrics {
     pub path: String,
     /// Responses by status class, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Responses by time to the response headers, not cumulative. See `swarm_api::latency` for the buckets.
+    /// Responses by time to the response headers, not cumulative. See `swarm_api::latency` for the
+    /// buckets.
     pub latency_buckets: Vec<u64>,
     /// Sum of the times to the response headers.
     pub latency_sum: Duration,

@@ -1,6 +1,7 @@
 //! Request processing between the selection of a route and the upstream request.
 //!
-//! [`Chains`] compiles the middleware of a route into a [`Chain`], whose steps run in a fixed order.
+//! [`Chains`] compiles the middleware of a route into a [`Chain`], whose steps run in a fixed
+//! order.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -31,7 +32,8 @@ pub use forward_auth::AuthTarget;
 /// Number of cached chains below which unused entries are not removed.
 const MIN_SWEEP_SIZE: usize = 64;
 
-/// Compiler of chains. It owns the state that outlives a configuration, so the proxy keeps one for its lifetime.
+/// Compiler of chains. It owns the state that outlives a configuration, so the proxy keeps one for
+/// its lifetime.
 #[derive(Default)]
 pub struct Chains {
     resources: Arc<Resources>,
@@ -51,12 +53,14 @@ struct Cache {
 pub struct Compiled {
     /// `None` if the route has no middleware, so that its requests go directly to the upstream.
     pub chain: Option<Arc<Chain>>,
-    /// Set if the middleware is invalid. The route must still be served: its chain rejects every request.
+    /// Set if the middleware is invalid. The route must still be served: its chain rejects every
+    /// request.
     pub error: Option<CompileError>,
 }
 
 impl Chains {
-    /// Compiles the middleware of `route`. Reuses the previous chain if the route is unchanged and that chain is still alive.
+    /// Compiles the middleware of `route`. Reuses the previous chain if the route is unchanged and
+    /// that chain is still alive.
     pub fn compile(&self, service_id: &str, route: &HttpRoute) -> Compiled {
         let Some(spec) = route.middleware.as_ref().filter(|spec| has_steps(spec)) else {
             return Compiled::default();

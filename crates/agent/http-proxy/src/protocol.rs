@@ -28,7 +28,8 @@ pub const MAX_WAKE_BYTES: usize = 64;
 pub enum Request {
     /// Returns [`Response::status`].
     Status,
-    /// Passes the datagram socket to which the proxy sends the IDs of the services that it holds requests for.
+    /// Passes the datagram socket to which the proxy sends the IDs of the services that it holds
+    /// requests for.
     SetWakeSocket,
     /// Passes a listening socket, which replaces the previous one for the scheme.
     Serve(Scheme),

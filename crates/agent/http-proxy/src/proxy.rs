@@ -30,8 +30,9 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts the worker threads, which inherit the namespaces and restrictions of the calling thread. Requires no runtime.
-    /// The connection limit depends on the current limit for open files.
+    /// Starts the worker threads, which inherit the namespaces and restrictions of the calling
+    /// thread. Requires no runtime. The connection limit depends on the current limit for open
+    /// files.
     pub fn new() -> io::Result<Self> {
         Self::with_limits(Limits::default())
     }
@@ -50,24 +51,28 @@ impl Proxy {
         })
     }
 
-    /// Replaces the configuration. All requests that start after this call use it. Returns the parts that are invalid.
-    /// This parses certificates and patterns, so it must not run on a worker.
+    /// Replaces the configuration. All requests that start after this call use it. Returns the
+    /// parts that are invalid. This parses certificates and patterns, so it must not run on a
+    /// worker.
     pub fn apply(&self, config: &Config) -> Vec<ConfigError> {
         let mut compiler = self.compiler.lock();
 
-        // A route can move between services, so both need their backends until the routes are replaced.
+        // A route can move between services, so both need their backends until the routes are
+        // replaced.
         let mut errors = self.upstreams.update(&config.services);
         self.handler.replace(compiler.compile(config, &self.upstreams, &mut errors));
         self.upstreams.retain(&config.services);
         errors
     }
 
-    /// Accepts connections from `listener` on the worker threads. Closes the previous listener for `scheme`, if any.
+    /// Accepts connections from `listener` on the worker threads. Closes the previous listener for
+    /// `scheme`, if any.
     pub fn serve(&self, listener: TcpListener, scheme: Scheme) -> io::Result<()> {
         self.server.listen(listener, scheme)
     }
 
-    /// Stops accepting connections, and waits for at most `timeout` until the existing connections have ended.
+    /// Stops accepting connections, and waits for at most `timeout` until the existing connections
+    /// have ended.
     pub async fn shutdown(&self, timeout: Duration) {
         if tokio::time::timeout(timeout, self.server.shutdown()).await.is_err() {
             tracing::warn!("connections are still open after the shutdown timeout");

@@ -1,7 +1,8 @@
 //! The route table. Matching and precedence follow Gateway API's HTTPRoute.
 //!
-//! The most specific host with a matching route wins. Among its routes, the order is: higher priority, exact path, longer path,
-//! more headers. The cost of a lookup depends on the number of different path lengths, not on the number of routes.
+//! The most specific host with a matching route wins. Among its routes, the order is: higher
+//! priority, exact path, longer path, more headers. The cost of a lookup depends on the number of
+//! different path lengths, not on the number of routes.
 
 use std::cmp::Reverse;
 
@@ -177,7 +178,8 @@ impl<T> HostRoutes<T> {
 }
 
 impl<T> Rule<T> {
-    /// Returns whether the rule matches a request whose path continues with `rest` after the rule's path.
+    /// Returns whether the rule matches a request whose path continues with `rest` after the rule's
+    /// path.
     fn matches(&self, rest: &[u8], query: Query<'_>) -> bool {
         let path_matches = match self.path_match {
             PathMatch::Exact => rest.is_empty(),

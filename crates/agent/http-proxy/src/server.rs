@@ -76,7 +76,8 @@ impl Server {
         self.context.connections.rejections().snapshot().iter().map(|&(_, _, count)| count).sum()
     }
 
-    /// Closes the listeners, asks the clients to reconnect, and waits until all connections have ended.
+    /// Closes the listeners, asks the clients to reconnect, and waits until all connections have
+    /// ended.
     pub async fn shutdown(&self) {
         self.context.is_shutting_down.store(true, Ordering::Relaxed);
         self.context.shutdown.cancel();

@@ -1,7 +1,8 @@
-//! The daemon's side of `swarmd-proxy`: starts, adopts, configures and replaces its processes. All functions are
-//! blocking.
+//! The daemon's side of `swarmd-proxy`: starts, adopts, configures and replaces its processes. All
+//! functions are blocking.
 //!
-//! At most one process accepts connections. The others are retiring: they complete their requests and exit.
+//! At most one process accepts connections. The others are retiring: they complete their requests
+//! and exit.
 
 mod connection;
 mod listener;
@@ -40,21 +41,23 @@ pub struct ProcessConfig {
 pub struct Desired {
     pub config: ConfigItems,
     pub ports: [(Scheme, u16); 2],
-    /// The ingress network's namespace. While it is `None`, no process is started and a running one is retained.
+    /// The ingress network's namespace. While it is `None`, no process is started and a running one
+    /// is retained.
     pub namespace: Option<OwnedFd>,
 }
 
 /// The outcome of [`ProxySupervisor::reconcile`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Reasons why a port is not served, or why the configuration or the installed binary is not in use.
+    /// Reasons why a port is not served, or why the configuration or the installed binary is not in
+    /// use.
     pub errors: Vec<String>,
     /// The invalid parts of the configuration.
     pub config_errors: Vec<String>,
     /// IDs of the tasks that are no longer backends, but still process requests.
     pub draining_tasks: BTreeSet<String>,
-    /// Whether a process did not respond, so that `draining_tasks` may be incomplete. The next call reconnects to the process,
-    /// or kills it.
+    /// Whether a process did not respond, so that `draining_tasks` may be incomplete. The next call
+    /// reconnects to the process, or kills it.
     pub is_drain_unknown: bool,
     /// Number of processes, including those that are retiring.
     pub process_count: usize,
@@ -66,8 +69,8 @@ pub struct Report {
 pub struct ProxySupervisor {
     socket_dir: PathBuf,
     supervisor: Supervisor,
-    /// The binary that was installed when the daemon started or last started a process. A package upgrade takes effect with
-    /// the next daemon.
+    /// The binary that was installed when the daemon started or last started a process. A package
+    /// upgrade takes effect with the next daemon.
     binary_id: Option<BinaryId>,
     /// The namespace in which the next process starts.
     namespace: Arc<Mutex<Option<OwnedFd>>>,
@@ -81,7 +84,8 @@ pub struct ProxySupervisor {
 }
 
 impl ProxySupervisor {
-    /// Creates a supervisor. The processes send their wake requests to `wake_socket`, and `on_exit` is called when one exits.
+    /// Creates a supervisor. The processes send their wake requests to `wake_socket`, and `on_exit`
+    /// is called when one exits.
     pub fn new(
         config: ProcessConfig,
         wake_socket: UnixDatagram,
@@ -114,7 +118,8 @@ impl ProxySupervisor {
         }
     }
 
-    /// Adopts the processes of a previous daemon without changing them, for as long as the desired state is unknown.
+    /// Adopts the processes of a previous daemon without changing them, for as long as the desired
+    /// state is unknown.
     pub fn observe(&mut self) -> Report {
         let mut errors = Vec::new();
         if let Err(error) = self.discover() {
@@ -137,7 +142,8 @@ impl ProxySupervisor {
         self.report(errors)
     }
 
-    /// Closes the ports and retires all processes. They serve their connections with `config`, or else with the one they have.
+    /// Closes the ports and retires all processes. They serve their connections with `config`, or
+    /// else with the one they have.
     pub fn retire(&mut self, config: Option<&ConfigItems>) -> Report {
         let result = self.discover().and_then(|()| {
             self.listeners.clear();
@@ -252,7 +258,8 @@ impl ProxySupervisor {
         errors
     }
 
-    /// Starts and configures a process, unless the active one runs the installed binary in `namespace`.
+    /// Starts and configures a process, unless the active one runs the installed binary in
+    /// `namespace`.
     fn start_if_needed(
         &mut self,
         namespace: Option<OwnedFd>,
@@ -286,7 +293,8 @@ impl ProxySupervisor {
         Ok(process)
     }
 
-    /// Opens the listeners whose port has changed, and returns the errors. A previous port is served until that succeeds.
+    /// Opens the listeners whose port has changed, and returns the errors. A previous port is
+    /// served until that succeeds.
     fn open_listeners(&mut self, ports: [(Scheme, u16); 2]) -> Vec<String> {
         let mut opened = Vec::new();
         let mut errors = Vec::new();

@@ -1,13 +1,15 @@
 //! Forwarding of requests to tasks. See `docs/design/http-ingress.md`.
 //!
-//! [`Upstreams`] holds the state that outlives a configuration: backends, their connections and their counters. A route
-//! sends its requests to a [`Target`].
+//! [`Upstreams`] holds the state that outlives a configuration: backends, their connections and
+//! their counters. A route sends its requests to a [`Target`].
 //!
-//! - `service`, `balancer`, `health`, `sticky`: which backend receives a request, and how a request waits for one.
+//! - `service`, `balancer`, `health`, `sticky`: which backend receives a request, and how a request
+//!   waits for one.
 //! - `selection`: the attempts of one request, and whether a failed one is retried.
 //! - `backend`, `pool`, `traffic`: connections, active requests and counters of one task.
 //! - `socket`, `http1`, `http2`, `transport`: one connection.
-//! - `outgoing`, `upload`, `exchange`, `download`, `tunnel`, `timeouts`: one request and its response.
+//! - `outgoing`, `upload`, `exchange`, `download`, `tunnel`, `timeouts`: one request and its
+//!   response.
 
 mod backend;
 mod balancer;

@@ -1,7 +1,8 @@
 //! Worker threads, each with a single-threaded runtime.
 //!
-//! A client connection stays on one worker, and so does every task that it starts with `tokio::spawn`, including its
-//! upstream connections. State that changes with each request is kept in a [`PerWorker`], so that workers do not contend.
+//! A client connection stays on one worker, and so does every task that it starts with
+//! `tokio::spawn`, including its upstream connections. State that changes with each request is kept
+//! in a [`PerWorker`], so that workers do not contend.
 
 use std::cell::Cell;
 use std::io;
@@ -13,7 +14,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Upper limit for the number of workers. Each has separate upstream connections.
 const MAX_WORKERS: usize = 16;
-/// Upper limit for the threads that each worker starts for CPU-bound work, such as password hashing.
+/// Upper limit for the threads that each worker starts for CPU-bound work, such as password
+/// hashing.
 const MAX_BLOCKING_THREADS: usize = 2;
 
 thread_local! {
@@ -28,7 +30,8 @@ pub fn count() -> usize {
     *COUNT
 }
 
-/// Returns the index of the current worker, which is less than [`count`]. Returns 0 on other threads.
+/// Returns the index of the current worker, which is less than [`count`]. Returns 0 on other
+/// threads.
 pub fn index() -> usize {
     INDEX.get()
 }

@@ -1,11 +1,13 @@
 //! Backups in restic's repository format.
 //!
-//! `rustic_core` chunks, packs, indexes and prunes. The rest is implemented here, because the library skips the files that it
-//! cannot read, restores without verifying contents, and ignores restic's locks.
+//! `rustic_core` chunks, packs, indexes and prunes. The rest is implemented here, because the
+//! library skips the files that it cannot read, restores without verifying contents, and ignores
+//! restic's locks.
 //!
 //! - `store`: files in a directory or on an S3 server. `backend`: their adapter for `rustic_core`.
 //! - `repository`, `key`, `cipher` and `lock`: opening, creating and locking a repository.
-//! - `source` and `node`: reading a volume. `tree` and `blob`: reading a snapshot. `writer`: writing a volume.
+//! - `source` and `node`: reading a volume. `tree` and `blob`: reading a snapshot. `writer`:
+//!   writing a volume.
 //! - `create`, `forget`, `restore` and `snapshot`: the jobs.
 
 mod backend;

@@ -1,10 +1,13 @@
-//! Exact copies of a directory tree: over a byte stream while the tree is in use, or locally with reflinks.
+//! Exact copies of a directory tree: over a byte stream while the tree is in use, or locally with
+//! reflinks.
 //!
-//! A transfer is a series of passes over the tree (see [`protocol`]). Live passes run while the source changes, so their
-//! result is approximate. The final pass runs after all writers have stopped and is exact. The receiver stores nothing but
-//! the copy itself: a new transfer compares the contents of whatever the destination holds.
+//! A transfer is a series of passes over the tree (see [`protocol`]). Live passes run while the
+//! source changes, so their result is approximate. The final pass runs after all writers have
+//! stopped and is exact. The receiver stores nothing but the copy itself: a new transfer compares
+//! the contents of whatever the destination holds.
 //!
-//! - `source` turns a tree into entries, and `destination` applies them. `reflink` connects the two directly.
+//! - `source` turns a tree into entries, and `destination` applies them. `reflink` connects the two
+//!   directly.
 //! - `sender` and `receiver` connect them through a stream, and transfer the blocks that differ.
 //! - `stamp` decides when a file does not have to be read again.
 

@@ -1,8 +1,9 @@
-//! Messages between the daemon and `swarmd-volume`, as lines of JSON on a socket that is the process's standard error.
+//! Messages between the daemon and `swarmd-volume`, as lines of JSON on a socket that is the
+//! process's standard error.
 //!
-//! The daemon sends one [`Job`] and then any [`Command`]s. The process sends [`Event`]s, the last of which is
-//! [`Event::Finished`] or [`Event::Failed`]. It exits when the daemon closes the socket. Standard input and output carry
-//! the data of a transfer.
+//! The daemon sends one [`Job`] and then any [`Command`]s. The process sends [`Event`]s, the last
+//! of which is [`Event::Finished`] or [`Event::Failed`]. It exits when the daemon closes the
+//! socket. Standard input and output carry the data of a transfer.
 
 use std::path::PathBuf;
 
@@ -11,20 +12,22 @@ use serde::{Deserialize, Serialize};
 /// Work for one process. Paths are directories on the node, which must exist.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Job {
-    /// Sends `source` to a [`Job::Receive`] process, and keeps sending changes until [`Command::Finalize`].
+    /// Sends `source` to a [`Job::Receive`] process, and keeps sending changes until
+    /// [`Command::Finalize`].
     Send {
         source: PathBuf,
         /// Bytes per second before [`Command::Finalize`]. 0 means unlimited.
         bandwidth_limit: u64,
     },
-    /// Makes `destination` an exact copy of the sender's directory, reusing the files of an interrupted transfer.
+    /// Makes `destination` an exact copy of the sender's directory, reusing the files of an
+    /// interrupted transfer.
     Receive {
         destination: PathBuf,
         /// Bytes that must remain free on the filesystem.
         min_free_bytes: u64,
     },
-    /// Clones `source` into the empty directory `destination` with reflinks. Fails with [`ErrorKind::Unsupported`] if the
-    /// filesystem has none.
+    /// Clones `source` into the empty directory `destination` with reflinks. Fails with
+    /// [`ErrorKind::Unsupported`] if the filesystem has none.
     Reflink { source: PathBuf, destination: PathBuf },
     /// Opens the repository, and creates it if it does not exist.
     Prepare { repository: Repository },
@@ -40,7 +43,8 @@ pub enum Job {
     Forget { repository: Repository, retention: Retention },
     /// Lists the snapshots, oldest first. A repository that does not exist has none.
     List { repository: Repository },
-    /// Restores a snapshot into the empty directory `destination`, verifies the contents and syncs them to disk.
+    /// Restores a snapshot into the empty directory `destination`, verifies the contents and syncs
+    /// them to disk.
     Restore {
         repository: Repository,
         /// Snapshot ID. `None` selects the latest.
@@ -134,7 +138,8 @@ pub struct Snapshot {
 /// Instruction for a running job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Nothing writes to the source of a [`Job::Send`] anymore: send the remaining changes and finish.
+    /// Nothing writes to the source of a [`Job::Send`] anymore: send the remaining changes and
+    /// finish.
     Finalize,
 }
 
@@ -146,7 +151,8 @@ pub enum Event {
         done_bytes: u64,
         total_bytes: u64,
     },
-    /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent changes.
+    /// The destination of a [`Job::Receive`] is on disk and differs from the source only by recent
+    /// changes.
     Converged,
     /// The job succeeded. Contains the snapshots that it created, restored or listed.
     Finished(Vec<Snapshot>),
@@ -171,7 +177,8 @@ impl JobError {
 /// Cause of a [`JobError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ErrorKind {
-    /// The connection to the other side of a transfer was lost, or the process was killed. A retry may succeed.
+    /// The connection to the other side of a transfer was lost, or the process was killed. A retry
+    /// may succeed.
     Interrupted,
     InsufficientSpace,
     /// The S3 server or the directory is unavailable, or rejects the credentials.

@@ -1,5 +1,6 @@
-//! Copies, backs up and restores volume data. The work runs in `swarmd-volume`, a confined process that the daemon starts
-//! for each job, because volume contents and remote nodes are not trusted. See `docs/design/volumes.md`.
+//! Copies, backs up and restores volume data. The work runs in `swarmd-volume`, a confined process
+//! that the daemon starts for each job, because volume contents and remote nodes are not trusted.
+//! See `docs/design/volumes.md`.
 //!
 //! - [`job`]: the messages between the daemon and the process.
 //! - [`worker`]: the daemon's handle to the process.

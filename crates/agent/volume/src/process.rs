@@ -80,7 +80,8 @@ fn confine_and_run(
     run(job, control)
 }
 
-/// Waits until no other process writes to the destination. The process of a killed daemon may not have exited yet.
+/// Waits until no other process writes to the destination. The process of a killed daemon may not
+/// have exited yet.
 fn lock_destination(job: &Job) -> io::Result<Option<std::fs::File>> {
     let (Job::Receive { destination, .. } | Job::Restore { destination, .. }) = job else {
         return Ok(None);
@@ -100,7 +101,8 @@ fn follow_commands(commands: BufReader<UnixStream>, control: &Control) {
     std::process::exit(1);
 }
 
-/// Checks the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if there is nothing to list.
+/// Checks the directory of a repository, and creates it for [`Job::Prepare`]. Returns `false` if
+/// there is nothing to list.
 fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     let creates = matches!(job, Job::Prepare { .. });
     let lists = matches!(job, Job::List { .. });
@@ -110,7 +112,8 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     let unreachable = |error: io::Error| {
         JobError::new(ErrorKind::Unreachable, format!("directory {}: {error}", target.display()))
     };
-    // The target is never created, because it is usually on a filesystem that must be mounted first.
+    // The target is never created, because it is usually on a filesystem that must be mounted
+    // first.
     target.read_dir().map_err(unreachable)?;
     let exists = match confine::open_beneath(target, path, creates) {
         Ok(_) => true,
@@ -124,7 +127,8 @@ fn locate_repository(job: &mut Job) -> Result<bool, JobError> {
     Ok(exists)
 }
 
-/// Replaces the job's paths with their locations after confinement, and returns the directories to mount.
+/// Replaces the job's paths with their locations after confinement, and returns the directories to
+/// mount.
 fn relocate(job: &mut Job) -> Vec<Directory> {
     let mut directories = Vec::new();
 

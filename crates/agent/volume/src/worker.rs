@@ -24,7 +24,8 @@ const MAX_EVENT_LEN: usize = 3 << 20;
 const MAX_OUTPUT_CHARS: usize = 500;
 /// Requested size of the socket buffers of a transfer, in bytes.
 const DATA_BUFFER_SIZE: usize = 2 << 20;
-/// Environment variables that the process inherits, in either case. Others may contain the daemon's credentials.
+/// Environment variables that the process inherits, in either case. Others may contain the daemon's
+/// credentials.
 const INHERITED_VARIABLES: [&str; 8] = [
     "ALL_PROXY",
     "HTTP_PROXY",
@@ -53,7 +54,8 @@ impl Worker {
         worker.map_err(|error| start_error(program, &error))
     }
 
-    /// Starts a [`Job::Send`] or [`Job::Receive`]. The caller must relay the returned socket to that of the other side.
+    /// Starts a [`Job::Send`] or [`Job::Receive`]. The caller must relay the returned socket to
+    /// that of the other side.
     pub async fn start_transfer(program: &Path, job: &Job) -> Result<(Self, UnixStream), JobError> {
         let start = async {
             let (local, remote) = socket_pair()?;
@@ -91,7 +93,8 @@ impl Worker {
         self.commands.write_all(&line).await
     }
 
-    /// Returns the next event, which is [`Event::Failed`] if the process exits without a result. Cancel safe.
+    /// Returns the next event, which is [`Event::Failed`] if the process exits without a result.
+    /// Cancel safe.
     pub async fn next_event(&mut self) -> Event {
         while let Some(Ok(line)) = self.events.next().await {
             if let Ok(event) = serde_json::from_str(&line) {

@@ -1,5 +1,6 @@
-//! Network information embedded in services and tasks. The store holds plain addresses and network IDs, whereas Docker
-//! reports addresses in CIDR notation and embeds the full network in each task attachment.
+//! Network information embedded in services and tasks. The store holds plain addresses and network
+//! IDs, whereas Docker reports addresses in CIDR notation and embeds the full network in each task
+//! attachment.
 
 use std::collections::HashMap;
 
@@ -80,7 +81,8 @@ impl Networks {
         Self(index)
     }
 
-    /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example because it was just removed.
+    /// Converts a service's virtual IP. Returns `None` if the network is unknown, for example
+    /// because it was just removed.
     pub(crate) fn virtual_ip(&self, ip: &api::VirtualIp) -> Option<VirtualIp> {
         let address = self.0.get(&ip.network_id)?.to_cidr(&ip.address)?;
         Some(VirtualIp { network_id: ip.network_id.clone(), addr: address })

@@ -28,7 +28,8 @@ pub struct CreateRequest {
 pub struct StartRequest {
     pub detach: bool,
     pub tty: bool,
-    /// Extension that starts the command before upgrading the connection, so that the response status reports a failure.
+    /// Extension that starts the command before upgrading the connection, so that the response
+    /// status reports a failure.
     pub start_first: bool,
 }
 

@@ -12,7 +12,8 @@ use crate::wire::Mirror;
 pub struct Version<'a> {
     pub number: u64,
     pub spec: &'a ServiceSpec,
-    /// Time at which this version became current. Unknown for the oldest retained version, unless it is version 1.
+    /// Time at which this version became current. Unknown for the oldest retained version, unless
+    /// it is version 1.
     pub active_since: Option<Timestamp>,
     /// Fields that differ from the previous version, named as in `service inspect`.
     pub changed: Vec<String>,

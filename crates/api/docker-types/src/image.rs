@@ -37,8 +37,8 @@ objects! {
         comment: String,
         created: String,
         container: String [omitempty],
-        /// Configuration of the source container, as recorded in the image. Docker now omits this field, but
-        /// docker-compose v1 needs it to recreate a container.
+        /// Configuration of the source container, as recorded in the image. Docker now omits this
+        /// field, but docker-compose v1 needs it to recreate a container.
         container_config: Value,
         docker_version: String,
         author: String,

@@ -1,6 +1,8 @@
-//! JSON types of the Docker Engine API, shared by the server and its clients, and conversions of cluster objects to them.
+//! JSON types of the Docker Engine API, shared by the server and its clients, and conversions of
+//! cluster objects to them.
 //!
-//! Serialization follows Go: an `Option` is `null` or omitted as in Docker, and a `()` field is always `null`.
+//! Serialization follows Go: an `Option` is `null` or omitted as in Docker, and a `()` field is
+//! always `null`.
 #![forbid(unsafe_code)]
 
 pub mod attachment;

@@ -142,7 +142,8 @@ impl From<&Network> for NetworkInspect {
 }
 
 impl NetworkInspect {
-    /// Creates the response of `network inspect --verbose`, which includes the attached nodes and services.
+    /// Creates the response of `network inspect --verbose`, which includes the attached nodes and
+    /// services.
     pub fn verbose(network: &Network, members: &Members<'_>) -> Self {
         let is_overlay = network.driver() == swarm_api::Driver::Overlay;
         Self {

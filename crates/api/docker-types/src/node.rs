@@ -123,7 +123,8 @@ pub fn node(node: &api::Node) -> Node {
     node_with_roots(node, &RootCas::default())
 }
 
-/// Like [`node`], but also populates `TLSInfo` from the node's reported certificate and the cluster's root CAs.
+/// Like [`node`], but also populates `TLSInfo` from the node's reported certificate and the
+/// cluster's root CAs.
 pub fn node_with_roots(node: &api::Node, roots: &RootCas) -> Node {
     let status = node.status.clone().unwrap_or_default();
     Node {

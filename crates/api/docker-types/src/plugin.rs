@@ -13,7 +13,8 @@ pub struct Plugin {
     pub id: String,
     /// Local name, including the tag.
     pub name: String,
-    /// Fully qualified reference from which the plugin was pulled. Empty for a plugin that was created locally.
+    /// Fully qualified reference from which the plugin was pulled. Empty for a plugin that was
+    /// created locally.
     #[serde(skip_serializing_if = "is_zero")]
     pub plugin_reference: String,
     pub settings: PluginSettings,

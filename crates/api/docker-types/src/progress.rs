@@ -55,7 +55,8 @@ pub struct ErrorDetail {
 }
 
 objects! {
-    /// Machine-readable result: the ID of a built image, or the tag, digest and manifest size of a pushed image.
+    /// Machine-readable result: the ID of a built image, or the tag, digest and manifest size of a
+    /// pushed image.
     pub struct Aux {
         id: String as "ID" [omitempty],
         tag: String [omitempty],

@@ -62,7 +62,8 @@ objects! {
         message: String [omitempty],
     }
 
-    /// The runs of a job. `JobIteration` and `LastExecution` are Docker fields; the others are extensions.
+    /// The runs of a job. `JobIteration` and `LastExecution` are Docker fields; the others are
+    /// extensions.
     pub struct JobStatus {
         job_iteration: Version,
         last_execution: String,

@@ -1,5 +1,5 @@
-//! Service spec JSON. Fields are omitted or included exactly as in Docker, and every Docker field is either converted or
-//! rejected with an error that names it.
+//! Service spec JSON. Fields are omitted or included exactly as in Docker, and every Docker field
+//! is either converted or rejected with an error that names it.
 
 pub mod container;
 pub mod endpoint;
@@ -150,7 +150,8 @@ objects! {
 impl Mirror for f64 {
     type Api = f32;
 
-    /// Widens using the shortest decimal representation, to produce 0.4 rather than 0.4000000059604645.
+    /// Widens using the shortest decimal representation, to produce 0.4 rather than
+    /// 0.4000000059604645.
     fn from_api(api: &f32) -> Self {
         api.to_string().parse().unwrap_or_default()
     }
@@ -253,7 +254,8 @@ impl Mirror for ServiceMode {
         json
     }
 
-    /// As in Docker, replicas and concurrency default to 1, and total completions default to the concurrency.
+    /// As in Docker, replicas and concurrency default to 1, and total completions default to the
+    /// concurrency.
     fn into_api(self) -> Result<Option<Mode>> {
         let mut modes = Vec::new();
         if let Some(Replicated { replicas }) = self.replicated {

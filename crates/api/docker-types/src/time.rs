@@ -8,7 +8,8 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// Formats a timestamp as RFC 3339 in UTC with nanosecond precision. Returns an empty string if unset.
+/// Formats a timestamp as RFC 3339 in UTC with nanosecond precision. Returns an empty string if
+/// unset.
 pub fn rfc3339(time: Option<&Timestamp>) -> String {
     let Some(time) = time else { return String::new() };
     match jiff::Timestamp::new(time.seconds, time.nanos) {
@@ -17,7 +18,8 @@ pub fn rfc3339(time: Option<&Timestamp>) -> String {
     }
 }
 
-/// Like [`rfc3339`], but returns Go's zero time if unset. Used for fields that Docker always includes.
+/// Like [`rfc3339`], but returns Go's zero time if unset. Used for fields that Docker always
+/// includes.
 pub fn rfc3339_or_zero(time: Option<&Timestamp>) -> String {
     let text = rfc3339(time);
     if text.is_empty() { "0001-01-01T00:00:00Z".to_owned() } else { text }
@@ -34,7 +36,8 @@ pub fn parse(text: &str) -> Option<Timestamp> {
     Some(Timestamp { seconds: time.as_second(), nanos: time.subsec_nanosecond() })
 }
 
-/// Formats an approximate duration with a single unit, such as `About a minute` or `3 hours`. Matches Docker's wording.
+/// Formats an approximate duration with a single unit, such as `About a minute` or `3 hours`.
+/// Matches Docker's wording.
 pub fn human_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let hours = (seconds + HOUR / 2) / HOUR;

@@ -1,5 +1,5 @@
-//! Docker's `TLSInfo`: the trusted root CAs and the certificate issuer of a cluster or node. During root CA rotation,
-//! Docker clients compare the two to report progress.
+//! Docker's `TLSInfo`: the trusted root CAs and the certificate issuer of a cluster or node. During
+//! root CA rotation, Docker clients compare the two to report progress.
 
 use swarm_api::{NodeTlsInfo, RootCa};
 
@@ -37,8 +37,8 @@ impl RootCas {
         Self(current.into_iter().chain(next).collect())
     }
 
-    /// Returns the cluster's `TLSInfo`. The newest root issues certificates, while the current root remains trusted
-    /// until all nodes have rotated.
+    /// Returns the cluster's `TLSInfo`. The newest root issues certificates, while the current root
+    /// remains trusted until all nodes have rotated.
     pub(crate) fn cluster_tls_info(&self) -> TlsInfo {
         let trusted_pem = self.0.first().map_or("", |root| &root.certificate_pem);
         tls_info(trusted_pem, self.0.last())

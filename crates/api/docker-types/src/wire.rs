@@ -65,11 +65,13 @@ impl<T: Mirror> Mirror for Vec<T> {
     }
 }
 
-/// Declares JSON objects. A field has the form `name: Type as "Key" [omitempty],` where the last two parts are optional.
-/// The key defaults to the name in PascalCase, and `omitempty` omits the type's default value, as in Go.
+/// Declares JSON objects. A field has the form `name: Type as "Key" [omitempty],` where the last
+/// two parts are optional. The key defaults to the name in PascalCase, and `omitempty` omits the
+/// type's default value, as in Go.
 ///
-/// `mirrors Message` implements [`Mirror`] field by field, so a new field in the message is a compile error until it is
-/// declared here. Fields that exist only in Docker's object follow in `+ { ... }`.
+/// `mirrors Message` implements [`Mirror`] field by field, so a new field in the message is a
+/// compile error until it is declared here. Fields that exist only in Docker's object follow in
+/// `+ { ... }`.
 macro_rules! objects {
     ($(
         $(#[$meta:meta])*

@@ -1,7 +1,8 @@
 //! Variable substitution and quote removal.
 //!
-//! `${x:-y}`, `${x:+y}` and `${x:?message}` handle a variable that is unset or empty (without the colon: only unset).
-//! `#`, `##`, `%` and `%%` remove a prefix or suffix; `/` and `//` replace a substring.
+//! `${x:-y}`, `${x:+y}` and `${x:?message}` handle a variable that is unset or empty (without the
+//! colon: only unset). `#`, `##`, `%` and `%%` remove a prefix or suffix; `/` and `//` replace a
+//! substring.
 
 use std::cell::Cell;
 use std::iter::Peekable;
@@ -12,7 +13,8 @@ use crate::glob::{Glob, GlobError};
 /// Callback that returns the value of a variable, or `None` if it is unset.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// Maximum size of an expanded string, in bytes. Without a limit, every line could double the size of a value.
+/// Maximum size of an expanded string, in bytes. Without a limit, every line could double the size
+/// of a value.
 const MAX_EXPANDED_LEN: usize = 1 << 20;
 /// Maximum total size of the values substituted in one instruction, in bytes.
 const INSTRUCTION_BUDGET: usize = 4 << 20;
@@ -60,15 +62,15 @@ pub enum ExpandError {
     PatternTooLong,
 }
 
-/// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated literally. Fails on a
-/// syntax error or if a size or nesting limit is exceeded.
+/// Substitutes variables in `text` and removes quotes. A character preceded by `escape` is treated
+/// literally. Fails on a syntax error or if a size or nesting limit is exceeded.
 pub fn expand(text: &str, escape: char, lookup: Lookup<'_>) -> Result<String, ExpandError> {
     Budget::default().expand(text, escape, lookup)
 }
 
-/// Limit on the total size of substituted values across several expansions. A per-string limit is not enough, because an
-/// instruction can have 100,000 arguments that all refer to the same large value. The default is the budget for one
-/// instruction.
+/// Limit on the total size of substituted values across several expansions. A per-string limit is
+/// not enough, because an instruction can have 100,000 arguments that all refer to the same large
+/// value. The default is the budget for one instruction.
 #[derive(Debug)]
 pub struct Budget {
     limit: usize,
@@ -209,7 +211,8 @@ impl Expander<'_> {
         }
 
         let value = (self.lookup)(&name);
-        // Charge for the value even if the modifier discards it, then for any bytes that the modifier adds.
+        // Charge for the value even if the modifier discards it, then for any bytes that the
+        // modifier adds.
         let length = value.as_ref().map_or(0, String::len);
         self.budget.charge(length)?;
         let modified = self.apply_modifier(&name, value)?;
@@ -334,8 +337,8 @@ fn replace_matches(
 ) -> Result<String, ExpandError> {
     let pattern = compile_pattern(value, pattern)?;
 
-    // Find where matches start in one reverse pass, as distances from the end of the value. Attempting a match at every
-    // offset would take quadratic time.
+    // Find where matches start in one reverse pass, as distances from the end of the value.
+    // Attempting a match at every offset would take quadratic time.
     let suffix_lengths =
         pattern.reversed().unanchored().matching_prefix_lengths(value.chars().rev());
 

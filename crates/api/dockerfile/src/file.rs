@@ -17,7 +17,8 @@ const CONTEXT_LINES: usize = 3;
 pub struct Dockerfile {
     /// Escape character.
     pub escape: char,
-    /// Global `ARG` declarations, available in `FROM`. A stage can import one by redeclaring its name.
+    /// Global `ARG` declarations, available in `FROM`. A stage can import one by redeclaring its
+    /// name.
     pub arguments: Vec<Argument>,
     /// Build stages; never empty.
     pub stages: Vec<Stage>,
@@ -40,7 +41,8 @@ pub struct Stage {
 /// An instruction with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// First and last line number. `ONBUILD` triggers from a base image use the line of the `FROM` instruction.
+    /// First and last line number. `ONBUILD` triggers from a base image use the line of the `FROM`
+    /// instruction.
     pub lines: (usize, usize),
     /// Source text of the instruction.
     pub text: String,
@@ -84,7 +86,8 @@ impl Dockerfile {
     }
 }
 
-/// Parses an `ONBUILD` trigger inherited from a base image. `line` is the line that references the image.
+/// Parses an `ONBUILD` trigger inherited from a base image. `line` is the line that references the
+/// image.
 pub fn parse_trigger(text: &str, line: usize) -> Result<Step, ParseError> {
     let parsed = lines::parse(text).map_err(|error| ParseError::new(line, error.kind))?;
     match parsed.lines.as_slice() {

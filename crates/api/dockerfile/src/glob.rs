@@ -1,7 +1,7 @@
 //! Glob matching for paths and strings: `*`, `?`, `[a-z]`, and `**` for any number of directories.
 //!
-//! The matcher simulates an NFA instead of backtracking, so matching time is bounded by the pattern length times the
-//! input length.
+//! The matcher simulates an NFA instead of backtracking, so matching time is bounded by the pattern
+//! length times the input length.
 
 use std::str::Chars;
 

@@ -14,7 +14,8 @@ pub enum IgnoreError {
     Pattern(#[from] GlobError),
 }
 
-/// A set of exclusion patterns. The last pattern that matches a path or one of its parent directories takes precedence.
+/// A set of exclusion patterns. The last pattern that matches a path or one of its parent
+/// directories takes precedence.
 #[derive(Debug, Clone, Default)]
 pub struct Ignore(Vec<Rule>);
 

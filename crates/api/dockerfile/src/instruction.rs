@@ -98,7 +98,8 @@ pub struct Healthcheck {
 }
 
 impl Instruction {
-    /// Expands variables in the arguments. Commands are left unchanged because the shell expands them.
+    /// Expands variables in the arguments. Commands are left unchanged because the shell expands
+    /// them.
     pub fn expand(mut self, escape: char, lookup: Lookup<'_>) -> Result<Self, ExpandError> {
         let budget = Budget::default();
         let expand_in_place = |text: &mut String| -> Result<(), ExpandError> {

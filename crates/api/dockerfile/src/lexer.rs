@@ -1,4 +1,5 @@
-//! Splits input at unquoted whitespace. Quotes are preserved here and removed during variable expansion.
+//! Splits input at unquoted whitespace. Quotes are preserved here and removed during variable
+//! expansion.
 
 use std::str::Chars;
 

@@ -1,8 +1,9 @@
 //! Dockerfile and `.dockerignore` parsing. This crate performs no I/O.
 //!
-//! Parsing has several phases: `lines` joins continuation lines, `lexer` and `parse` convert them to instructions, and
-//! [`Dockerfile::plan`] selects the stages that a target requires. Variables are expanded last, by
-//! [`Instruction::expand`], because their values are only available during the build.
+//! Parsing has several phases: `lines` joins continuation lines, `lexer` and `parse` convert them
+//! to instructions, and [`Dockerfile::plan`] selects the stages that a target requires. Variables
+//! are expanded last, by [`Instruction::expand`], because their values are only available during
+//! the build.
 #![forbid(unsafe_code)]
 
 mod error;

@@ -23,7 +23,8 @@ pub struct Line {
 pub struct Heredoc {
     /// Delimiter that terminates the heredoc.
     pub delimiter: String,
-    /// Whether variables in the content are expanded, which is the case if the delimiter is unquoted.
+    /// Whether variables in the content are expanded, which is the case if the delimiter is
+    /// unquoted.
     pub expands_variables: bool,
     /// Opening marker, such as `<<-EOF`.
     pub marker: String,
@@ -168,7 +169,8 @@ fn parse_heredoc_marker(token: &str) -> Option<Heredoc> {
     })
 }
 
-/// Reads the heredoc content. Returns the line index of the delimiter, or `None` if the heredoc is unterminated.
+/// Reads the heredoc content. Returns the line index of the delimiter, or `None` if the heredoc is
+/// unterminated.
 fn read_heredoc<'a>(
     heredoc: &mut Heredoc,
     input: &mut impl Iterator<Item = (usize, &'a str)>,

@@ -149,7 +149,8 @@ fn parse_command(text: &str) -> Result<Command> {
     }
 }
 
-/// Parses a JSON array of strings. Returns `None` if `text` is not a JSON array, such as the shell command `[ -f x ]`.
+/// Parses a JSON array of strings. Returns `None` if `text` is not a JSON array, such as the shell
+/// command `[ -f x ]`.
 fn parse_json_array(text: &str) -> Result<Option<Vec<String>>> {
     if !text.starts_with('[') {
         return Ok(None);

@@ -7,7 +7,8 @@ use crate::expand::{Budget, Lookup};
 use crate::file::Dockerfile;
 use crate::instruction::Instruction;
 
-/// Maximum total size of the values substituted in one `FROM` instruction (image reference and platform), in bytes.
+/// Maximum total size of the values substituted in one `FROM` instruction (image reference and
+/// platform), in bytes.
 const FROM_BUDGET: usize = 8 << 10;
 
 /// The stages to build, in file order except that dependencies precede their dependents.
@@ -40,7 +41,8 @@ pub enum Base {
 }
 
 impl Dockerfile {
-    /// Returns the index of the stage with the given name or number, considering only indices below `before`.
+    /// Returns the index of the stage with the given name or number, considering only indices below
+    /// `before`.
     pub fn find_stage(&self, name: &str, before: usize) -> Option<usize> {
         let earlier = &self.stages[..before.min(self.stages.len())];
         let by_name = earlier.iter().rposition(|stage| {
@@ -49,18 +51,21 @@ impl Dockerfile {
         by_name.or_else(|| name.parse().ok().filter(|index| *index < earlier.len()))
     }
 
-    /// Resolves a `--from` reference in stage `index` to a stage index. The referenced stage may be defined later in the file.
+    /// Resolves a `--from` reference in stage `index` to a stage index. The referenced stage may be
+    /// defined later in the file.
     pub fn find_source_stage(&self, name: &str, index: usize) -> Option<usize> {
         self.find_stage(name, index).or_else(|| self.find_stage(name, self.stages.len()))
     }
 
-    /// Plans the build of `target`, which defaults to the last stage. `lookup` provides the variables for `FROM` instructions.
+    /// Plans the build of `target`, which defaults to the last stage. `lookup` provides the
+    /// variables for `FROM` instructions.
     pub fn plan(&self, target: Option<&str>, lookup: Lookup<'_>) -> Result<Plan, ParseError> {
         let target = self.find_target(target)?;
         self.plan_roots(target, vec![target], lookup)
     }
 
-    /// Like [`Dockerfile::plan`], but also includes every stage that precedes the target in the file.
+    /// Like [`Dockerfile::plan`], but also includes every stage that precedes the target in the
+    /// file.
     pub fn plan_through(
         &self,
         target: Option<&str>,
@@ -100,8 +105,9 @@ impl Dockerfile {
         Ok(Plan { target, stages })
     }
 
-    /// Sorts all stages topologically, preserving file order where possible. Invalid stages are skipped, because they
-    /// are an error only if the target requires them. Fails if the stages contain a cycle.
+    /// Sorts all stages topologically, preserving file order where possible. Invalid stages are
+    /// skipped, because they are an error only if the target requires them. Fails if the stages
+    /// contain a cycle.
     fn sorted_stages(&self, lookup: Lookup<'_>) -> Result<Vec<PlannedStage>, ParseError> {
         let mut pending = BTreeMap::new();
         for index in 0..self.stages.len() {

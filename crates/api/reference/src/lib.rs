@@ -1,6 +1,8 @@
-//! Image references (`[host/]path[:tag][@digest]`), normalized according to Docker's rules. Performs no I/O.
+//! Image references (`[host/]path[:tag][@digest]`), normalized according to Docker's rules.
+//! Performs no I/O.
 //!
-//! Registry client crates are not used for parsing because their errors do not identify the invalid component.
+//! Registry client crates are not used for parsing because their errors do not identify the invalid
+//! component.
 #![forbid(unsafe_code)]
 
 use std::fmt;
@@ -140,8 +142,8 @@ impl fmt::Display for ImageRef {
     }
 }
 
-/// Splits a name into its registry and repository, applying Docker Hub's defaults. The first component is a registry only if
-/// it cannot be part of a repository name, or is `localhost`.
+/// Splits a name into its registry and repository, applying Docker Hub's defaults. The first
+/// component is a registry only if it cannot be part of a repository name, or is `localhost`.
 fn split_registry(name: &str) -> (String, String) {
     let (host, path) = match name.split_once('/') {
         Some(("index.docker.io", path)) => (DEFAULT_HOST, path),
@@ -194,7 +196,8 @@ pub fn is_valid_host(host: &str) -> bool {
     is_valid_name && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }
 
-/// Returns whether `component` consists of `[a-z0-9]` runs separated by one `.`, one or two `_`, or any number of `-`.
+/// Returns whether `component` consists of `[a-z0-9]` runs separated by one `.`, one or two `_`, or
+/// any number of `-`.
 fn is_valid_component(component: &str) -> bool {
     let alnum = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let has_valid_edges = component.starts_with(alnum) && component.ends_with(alnum);

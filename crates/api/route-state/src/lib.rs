@@ -46,8 +46,9 @@ fn spec_without_mode(service: &Service) -> ServiceSpec {
     ServiceSpec { mode: None, ..service.spec.clone().unwrap_or_default() }
 }
 
-/// Translates the Traefik labels that `changes` can affect, or those of all `services` if it is `None`. Returns copies of the
-/// services whose [`Service::label_routes`] is outdated, with the correct value.
+/// Translates the Traefik labels that `changes` can affect, or those of all `services` if it is
+/// `None`. Returns copies of the services whose [`Service::label_routes`] is outdated, with the
+/// correct value.
 pub fn update_label_routes(
     services: &[&Service],
     settings: &HttpSettings,
@@ -85,7 +86,8 @@ fn affects_others((old, new): ServiceChange<'_>, settings: &HttpSettings) -> boo
     old.into_iter().chain(new).any(|service| traefik::affects_others(service, settings))
 }
 
-/// Returns the Traefik service whose restrictions `changes` remove along with it, while labels still define routes.
+/// Returns the Traefik service whose restrictions `changes` remove along with it, while labels
+/// still define routes.
 pub fn lost_restrictions<'a>(
     services: &[&Service],
     settings: &HttpSettings,
@@ -107,8 +109,8 @@ pub fn lost_restrictions<'a>(
     (!still_runs_traefik && has_label_routes).then_some(restricting)
 }
 
-/// Replaces the routes that `service` may not have with warnings. Labels can precede the setting that activates them, so the
-/// managers could not reject them when they were written.
+/// Replaces the routes that `service` may not have with warnings. Labels can precede the setting
+/// that activates them, so the managers could not reject them when they were written.
 fn admissible(service: &Service, mut labels: LabelRoutes) -> LabelRoutes {
     let bytes: usize = labels.routes.iter().map(Message::encoded_len).sum();
     let too_large = (bytes > MAX_ROUTE_BYTES_PER_SERVICE).then_some("the routes are too large");
@@ -135,7 +137,8 @@ fn admissible(service: &Service, mut labels: LabelRoutes) -> LabelRoutes {
     labels
 }
 
-/// Returns copies of the services whose [`Service::auth_target`] is outdated, with the correct value.
+/// Returns copies of the services whose [`Service::auth_target`] is outdated, with the correct
+/// value.
 pub fn update_auth_targets(services: &[&Service]) -> Vec<Service> {
     // Most clusters have no forward authentication and never need the index.
     let resolver = LazyCell::new(|| AuthResolver::new(services.iter().copied()));
@@ -173,8 +176,8 @@ fn auth_target_ids<'a>(
     ids
 }
 
-/// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network, or to pass their ports
-/// to the ingress or take them back. Returns whether it did.
+/// Starts a new spec version if the tasks of `before` must be replaced to join the ingress network,
+/// or to pass their ports to the ingress or take them back. Returns whether it did.
 pub fn replace_unattached_tasks(before: &Service, after: &mut Service) -> bool {
     let must_attach = after.needs_ingress_network() && !before.needs_ingress_network();
     let has_other_ports = after.spec == before.spec && after.ports() != before.ports();

@@ -1,5 +1,5 @@
-//! Translation of Traefik v2 and v3 labels to routes. It is pure, and rejects the requests whose restrictions it
-//! cannot express.
+//! Translation of Traefik v2 and v3 labels to routes. It is pure, and rejects the requests whose
+//! restrictions it cannot express.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,8 @@ use labels::{Exposure, Labels};
 use merge::MergeError;
 use middleware::Steps;
 
-/// Maximum number of alternatives in all rules of a service. The middleware is validated for each of them.
+/// Maximum number of alternatives in all rules of a service. The middleware is validated for each
+/// of them.
 const MAX_ALTERNATIVES: usize = swarm_api::route::MAX_ROUTES_PER_SERVICE;
 /// Limits for the warnings, which are stored with the service.
 const MAX_WARNINGS: usize = 32;
@@ -64,13 +65,15 @@ pub fn has_routers(service: &Service) -> bool {
     labels.exposure != Exposure::Disabled && !labels.routers.is_empty()
 }
 
-/// Returns whether `service` runs Traefik, and if so, whether its static configuration restricts access.
+/// Returns whether `service` runs Traefik, and if so, whether its static configuration restricts
+/// access.
 pub fn restricts_access(service: &Service, settings: &HttpSettings) -> Option<bool> {
     Instance::of(service, settings).map(|instance| instance.restricts_access())
 }
 
 impl<'a> Translator<'a> {
-    /// Indexes `services`, which must include the current version of each service that is translated.
+    /// Indexes `services`, which must include the current version of each service that is
+    /// translated.
     pub fn new(services: &[&'a Service], settings: &HttpSettings) -> Self {
         let instance = Instance::find(services, settings);
         let labeled = services.iter().filter_map(|service| Some((*service, Labels::of(service)?)));
@@ -81,8 +84,8 @@ impl<'a> Translator<'a> {
         Self { instance, definitions }
     }
 
-    /// Returns the routes and warnings for `service`, or `None` if it neither has Traefik labels nor runs Traefik. The routes
-    /// are canonical and do not conflict with each other.
+    /// Returns the routes and warnings for `service`, or `None` if it neither has Traefik labels
+    /// nor runs Traefik. The routes are canonical and do not conflict with each other.
     pub fn translate(&self, service: &Service) -> Option<LabelRoutes> {
         let own_instance =
             self.instance.as_ref().filter(|instance| instance.service.id == service.id);
@@ -149,7 +152,8 @@ impl<'a> Translator<'a> {
     }
 }
 
-/// Returns whether Traefik reads the labels of `service`. Fails with the reason if they are ignored unintentionally.
+/// Returns whether Traefik reads the labels of `service`. Fails with the reason if they are ignored
+/// unintentionally.
 fn is_exposed(
     instance: Option<&Instance<'_>>,
     service: &Service,
@@ -169,7 +173,8 @@ fn is_exposed(
     }
 }
 
-/// Returns whether the containers of a service without routes have the labels of a router, as for Traefik on a single host.
+/// Returns whether the containers of a service without routes have the labels of a router, as for
+/// Traefik on a single host.
 fn has_container_routers(service: &Service) -> bool {
     let Some(spec) = service.spec.as_ref().filter(|spec| spec.routes.is_empty()) else {
         return false;

@@ -1,7 +1,8 @@
 //! Lets a gRPC handler name the object of its audit event.
 //!
-//! The audit layer creates the event and inserts an [`ObjectName`] into the request. Only the handler decodes the
-//! message, so it supplies the name. The event is recorded even if no name is set.
+//! The audit layer creates the event and inserts an [`ObjectName`] into the request. Only the
+//! handler decodes the message, so it supplies the name. The event is recorded even if no name is
+//! set.
 
 use std::sync::{Arc, OnceLock};
 
@@ -10,7 +11,8 @@ pub const OUTCOME_DONE: &str = "done";
 /// Outcome of a call with an unobserved result, for example because the client disconnected.
 pub const OUTCOME_UNKNOWN: &str = "unknown";
 
-/// Request extension that holds the kind and name of the audited object, such as `volume data`. Clones share the value.
+/// Request extension that holds the kind and name of the audited object, such as `volume data`.
+/// Clones share the value.
 #[derive(Debug, Clone, Default)]
 pub struct ObjectName(Arc<OnceLock<String>>);
 
@@ -26,7 +28,8 @@ impl ObjectName {
     }
 }
 
-/// Sets the object name of the request's audit event. Has no effect if the call is not audited or the name is already set.
+/// Sets the object name of the request's audit event. Has no effect if the call is not audited or
+/// the name is already set.
 pub fn set_object<T>(request: &tonic::Request<T>, name: impl FnOnce(&T) -> String) {
     if let Some(object) = request.extensions().get::<ObjectName>() {
         object.set(name(request.get_ref()));

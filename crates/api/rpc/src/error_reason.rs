@@ -1,5 +1,5 @@
-//! Machine-readable error reasons. Servers attach a reason to the gRPC status as a standard `google.rpc.ErrorInfo`.
-//! Clients match on the reason, so error messages can change freely.
+//! Machine-readable error reasons. Servers attach a reason to the gRPC status as a standard
+//! `google.rpc.ErrorInfo`. Clients match on the reason, so error messages can change freely.
 
 use std::collections::HashMap;
 
@@ -14,7 +14,8 @@ const DOMAIN: &str = "swarm.v1";
 const CAUSE_KEY: &str = "cause";
 
 impl ErrorReason {
-    /// Creates a status with this reason. `cause` is the variable part of the message and may be empty.
+    /// Creates a status with this reason. `cause` is the variable part of the message and may be
+    /// empty.
     pub fn status(self, code: Code, message: impl Into<String>, cause: &str) -> Status {
         let cause = (CAUSE_KEY.to_owned(), cause.to_owned());
         let details =

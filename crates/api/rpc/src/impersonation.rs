@@ -1,5 +1,5 @@
-//! Client impersonation for engine requests that a manager forwards to a node. The request is limited to the permissions
-//! of the original client.
+//! Client impersonation for engine requests that a manager forwards to a node. The request is
+//! limited to the permissions of the original client.
 
 use std::net::SocketAddr;
 
@@ -29,7 +29,8 @@ impl Impersonation {
 
     /// Extracts the client identity from `request`. Returns `None` for a manager's own request.
     pub fn from_request<T>(request: &Request<T>) -> Option<Self> {
-        // A malformed header yields an empty client ID, which matches no client, so the request is denied.
+        // A malformed header yields an empty client ID, which matches no client, so the request is
+        // denied.
         let text = request.metadata().get(HEADER)?.to_str().unwrap_or_default();
         let (id, source_addr) = text.split_once(' ').unwrap_or((text, ""));
         Some(Self { client_id: id.to_owned(), source_addr: source_addr.parse().ok() })

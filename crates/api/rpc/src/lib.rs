@@ -1,7 +1,7 @@
 //! The gRPC API: requests, responses, clients and servers, and the rules of each method.
 //!
-//! The messages refer to the objects of `swarm-api`. Crates that neither make nor serve calls do not
-//! depend on this one, so that an edit to an RPC does not rebuild them.
+//! The messages refer to the objects of `swarm-api`. Crates that neither make nor serve calls do
+//! not depend on this one, so that an edit to an RPC does not rebuild them.
 #![forbid(unsafe_code)]
 
 mod error_reason;

@@ -1,8 +1,8 @@
-//! Request IDs for idempotent retries. A client generates one ID per operation and sends it with every attempt. Managers
-//! execute an operation at most once per ID, even across leader changes.
+//! Request IDs for idempotent retries. A client generates one ID per operation and sends it with
+//! every attempt. Managers execute an operation at most once per ID, even across leader changes.
 //!
-//! Errors after which the outcome is unknown are marked, so that the client retries with the same ID until it receives a
-//! definite result.
+//! Errors after which the outcome is unknown are marked, so that the client retries with the same
+//! ID until it receives a definite result.
 
 use std::error::Error;
 

@@ -1,4 +1,5 @@
-//! Assignment changes sent to many nodes. The dispatcher encodes them once and each agent decodes them.
+//! Assignment changes sent to many nodes. The dispatcher encodes them once and each agent decodes
+//! them.
 
 use prost::{DecodeError, Message};
 

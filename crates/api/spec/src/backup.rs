@@ -1,4 +1,5 @@
-//! Locations of backup targets and their repositories. URLs have the syntax of restic's `--repo` option.
+//! Locations of backup targets and their repositories. URLs have the syntax of restic's `--repo`
+//! option.
 
 /// Repository of cluster snapshots, relative to the target.
 pub const CLUSTER_REPOSITORY: &str = "cluster";

@@ -6,7 +6,8 @@ use swarm_api::{Service, ServiceSpec};
 
 use crate::volume::claim;
 
-/// Validates the canary configuration of a spec, if it has one. The managers check the routes, which may come from labels.
+/// Validates the canary configuration of a spec, if it has one. The managers check the routes,
+/// which may come from labels.
 pub fn validate(spec: &ServiceSpec) -> Result<(), CanaryError> {
     let Some(config) = &spec.canary else { return Ok(()) };
     config.validate()?;

@@ -1,4 +1,5 @@
-//! Key sequence that detaches the client from a running process. The default is Ctrl-P Ctrl-Q, as in Docker.
+//! Key sequence that detaches the client from a running process. The default is Ctrl-P Ctrl-Q, as
+//! in Docker.
 
 /// Ctrl-P, Ctrl-Q.
 const DEFAULT_KEYS: [u8; 2] = [0x10, 0x11];
@@ -19,7 +20,8 @@ pub struct InvalidKeys(String);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DetachKeys {
     keys: Vec<u8>,
-    /// Number of keys matched so far. Matched keys are withheld until the sequence completes or is interrupted.
+    /// Number of keys matched so far. Matched keys are withheld until the sequence completes or is
+    /// interrupted.
     matched_len: usize,
 }
 
@@ -30,7 +32,8 @@ impl Default for DetachKeys {
 }
 
 impl DetachKeys {
-    /// Parses a specification such as `ctrl-p,ctrl-q` or `x,y`. An empty string selects the default.
+    /// Parses a specification such as `ctrl-p,ctrl-q` or `x,y`. An empty string selects the
+    /// default.
     pub fn parse(text: &str) -> Result<Self, InvalidKeys> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -40,7 +43,8 @@ impl DetachKeys {
         Ok(Self { keys, matched_len: 0 })
     }
 
-    /// Returns the input bytes to forward to the process, or `None` if the detach sequence is complete.
+    /// Returns the input bytes to forward to the process, or `None` if the detach sequence is
+    /// complete.
     pub fn filter(&mut self, input: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::with_capacity(input.len());
         for byte in input {

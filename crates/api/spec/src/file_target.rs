@@ -29,7 +29,8 @@ impl<'a> From<&'a ConfigReference> for File<'a> {
 }
 
 impl File<'_> {
-    /// Returns the absolute path in the container. `.` and `..` are resolved lexically, as in Docker.
+    /// Returns the absolute path in the container. `.` and `..` are resolved lexically, as in
+    /// Docker.
     pub fn path(&self) -> String {
         let path = match self.target {
             Some(target) if !target.name.is_empty() => &target.name,

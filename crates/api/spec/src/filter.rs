@@ -1,5 +1,5 @@
-//! List filters, as used by `--filter`, the Docker API and the managers. All keys must match. Multiple values for a key are
-//! alternatives, except for labels, which must all match.
+//! List filters, as used by `--filter`, the Docker API and the managers. All keys must match.
+//! Multiple values for a key are alternatives, except for labels, which must all match.
 
 mod object;
 mod pattern;
@@ -106,8 +106,9 @@ impl From<&[Filter]> for FilterSet {
 }
 
 impl FilterSet {
-    /// Parses the Docker API's `filters` parameter, in either the array form used by libraries (`{"label":["a=b"]}`) or
-    /// the map form used by the CLI (`{"label":{"a=b":true}}`). Fails if it contains a key that is not in `allowed`.
+    /// Parses the Docker API's `filters` parameter, in either the array form used by libraries
+    /// (`{"label":["a=b"]}`) or the map form used by the CLI (`{"label":{"a=b":true}}`). Fails if
+    /// it contains a key that is not in `allowed`.
     pub fn from_json(text: &str, allowed: &[&str]) -> Result<Self> {
         if text.is_empty() {
             return Ok(Self::default());
@@ -193,13 +194,15 @@ impl FilterSet {
         filters.all(|(name, value)| has_label(labels, name, value))
     }
 
-    /// Returns whether an object with these labels can be pruned: it must match `label` and must not match `label!`.
+    /// Returns whether an object with these labels can be pruned: it must match `label` and must
+    /// not match `label!`.
     pub fn match_prune_labels(&self, labels: Option<&Labels>) -> bool {
         let is_excluded = !self.values("label!").is_empty() && self.match_labels("label!", labels);
         !is_excluded && self.match_labels("label", labels)
     }
 
-    /// Parses the `until` filter into nanoseconds since the Unix epoch. See [`timestamp::parse`] for the formats.
+    /// Parses the `until` filter into nanoseconds since the Unix epoch. See [`timestamp::parse`]
+    /// for the formats.
     pub fn until(&self) -> Result<Option<i64>> {
         let text = match self.values("until") {
             [] => return Ok(None),

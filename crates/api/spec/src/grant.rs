@@ -1,9 +1,9 @@
-//! Classifies every field of a spec as either available to clients with the `operator` role or requiring an admin. A
-//! setting that requires an admin is called a [`Grant`].
+//! Classifies every field of a spec as either available to clients with the `operator` role or
+//! requiring an admin. A setting that requires an admin is called a [`Grant`].
 //!
-//! This is an allow-list. Each message is destructured without `..`, so a new field does not compile until it is
-//! classified here. `field: _` means that any value is allowed. References to other objects depend on the cluster's
-//! state and are checked by the managers.
+//! This is an allow-list. Each message is destructured without `..`, so a new field does not
+//! compile until it is classified here. `field: _` means that any value is allowed. References to
+//! other objects depend on the cluster's state and are checked by the managers.
 
 mod cgroup;
 mod container;
@@ -43,7 +43,8 @@ pub enum Grant {
     Pids(i64),
     /// A ulimit that allows more than [`MAX_LOCKED_BYTES`] of unswappable memory.
     Ulimit(Ulimit),
-    /// A setting that gives a task an advantage over the tasks of other stacks, with a description that includes its value.
+    /// A setting that gives a task an advantage over the tasks of other stacks, with a description
+    /// that includes its value.
     Setting(String),
     /// Overlapping runs of a cron job. No quota can limit how many tasks they create.
     ConcurrentRuns,
@@ -68,7 +69,8 @@ impl Grant {
         }
     }
 
-    /// Returns whether an operator may request `other` when updating a service that already has the grant `self`.
+    /// Returns whether an operator may request `other` when updating a service that already has the
+    /// grant `self`.
     pub fn covers(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::HostAccess(_), _) => false,
@@ -194,8 +196,8 @@ pub fn restricted_network_setting(spec: &NetworkSpec) -> Option<String> {
     None
 }
 
-/// Returns the first admin-only setting of a secret. Always returns `None`, because templates can read only the secrets
-/// and configs of the task that mounts them.
+/// Returns the first admin-only setting of a secret. Always returns `None`, because templates can
+/// read only the secrets and configs of the task that mounts them.
 pub fn restricted_secret_setting(spec: &SecretSpec) -> Option<String> {
     let SecretSpec { annotations, data: _, template_driver: _, sops: _ } = spec;
     allow_annotations(annotations.as_ref());
@@ -296,7 +298,8 @@ fn schedule_grant(schedule: &Schedule) -> Option<Grant> {
     }
 }
 
-/// Allows any annotations. The managers check that the stack owns the name and that the labels keep the object in the stack.
+/// Allows any annotations. The managers check that the stack owns the name and that the labels keep
+/// the object in the stack.
 fn allow_annotations(annotations: Option<&Annotations>) {
     if let Some(Annotations { name: _, labels: _ }) = annotations {}
 }

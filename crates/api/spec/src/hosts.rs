@@ -10,7 +10,8 @@ pub fn is_address(text: &str) -> bool {
     text == HOST_GATEWAY || text.parse::<IpAddr>().is_ok()
 }
 
-/// Returns the address of an entry and its names, separated by single spaces. Any whitespace separates the fields.
+/// Returns the address of an entry and its names, separated by single spaces. Any whitespace
+/// separates the fields.
 pub fn split_entry(line: &str) -> Option<(&str, String)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, names) = fields.split_first()?;

@@ -1,5 +1,5 @@
-//! Names of Linux capabilities, resource limits and signals. Managers reject unknown names, and nodes convert them to
-//! kernel values.
+//! Names of Linux capabilities, resource limits and signals. Managers reject unknown names, and
+//! nodes convert them to kernel values.
 
 /// Capability names without the `CAP_` prefix.
 const CAPABILITIES: &[&str] = &[
@@ -77,7 +77,8 @@ const MAX_SIGNAL: u32 = 64;
 /// Maximum `n` in `RTMIN+n`.
 const MAX_REALTIME_OFFSET: u32 = 30;
 
-/// Returns whether `name` is a capability or `ALL`. The check is case-insensitive and the `CAP_` prefix is optional.
+/// Returns whether `name` is a capability or `ALL`. The check is case-insensitive and the `CAP_`
+/// prefix is optional.
 pub fn is_capability(name: &str) -> bool {
     let upper = name.to_ascii_uppercase();
     let bare = upper.strip_prefix("CAP_").unwrap_or(&upper);
@@ -89,8 +90,8 @@ pub fn is_ulimit(name: &str) -> bool {
     ULIMITS.contains(&name.to_ascii_lowercase().as_str())
 }
 
-/// Returns whether `text` is a signal number, a signal name or `RTMIN+n`. The check is case-insensitive and the `SIG`
-/// prefix is optional.
+/// Returns whether `text` is a signal number, a signal name or `RTMIN+n`. The check is
+/// case-insensitive and the `SIG` prefix is optional.
 pub fn is_signal(text: &str) -> bool {
     if let Ok(number) = text.parse::<u32>() {
         return (1..=MAX_SIGNAL).contains(&number);

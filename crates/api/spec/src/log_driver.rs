@@ -1,4 +1,5 @@
-//! Log drivers and their options. Every driver except `none` stores the log on the node; a remote driver also forwards it.
+//! Log drivers and their options. Every driver except `none` stores the log on the node; a remote
+//! driver also forwards it.
 
 pub mod credentials;
 pub mod destination;
@@ -181,7 +182,8 @@ fn is_listed(list: &str, key: &str) -> bool {
     list.split_whitespace().any(|listed| listed == key)
 }
 
-/// Validates the delivery mode. Both modes behave the same, because a container never waits for a receiver.
+/// Validates the delivery mode. Both modes behave the same, because a container never waits for a
+/// receiver.
 fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
     let mode = options.get("mode");
     if let Some(mode) = mode.filter(|mode| !matches!(*mode, "blocking" | "non-blocking")) {
@@ -195,8 +197,8 @@ fn check_mode(options: Options<'_>) -> Result<(), LogDriverError> {
     options.parse("max-buffer-size", swarm_api::size::parse_ram).map(drop)
 }
 
-/// Validates the log driver of a service. The defaults of a node may still add the driver's name and required options,
-/// and [`credentials::restore`] validates redacted options.
+/// Validates the log driver of a service. The defaults of a node may still add the driver's name
+/// and required options, and [`credentials::restore`] validates redacted options.
 pub fn check(driver: &LogDriver) -> Result<(), LogDriverError> {
     let mut options = driver.options.clone();
     options.retain(|key, value| !credentials::is_redacted(key, value));
@@ -222,8 +224,8 @@ fn check_present_options(
     }
 }
 
-/// Returns whether the configuration affects only the container's own log. Any other makes the daemon open sockets or
-/// files on the host.
+/// Returns whether the configuration affects only the container's own log. Any other makes the
+/// daemon open sockets or files on the host.
 pub fn is_local(driver: &LogDriver) -> bool {
     let LogDriver { name, options } = driver;
     match name.as_str() {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 pub use swarm_api::mount::*;
 use swarm_api::{Mount, size};
 
-/// Validates the options of a volume. If the local driver has any, `type` and `device` are required and `o` is optional.
-/// A plugin validates its own options when it creates the volume.
+/// Validates the options of a volume. If the local driver has any, `type` and `device` are required
+/// and `o` is optional. A plugin validates its own options when it creates the volume.
 pub fn check_volume_options(
     driver: &str,
     options: &BTreeMap<String, String>,
@@ -27,7 +27,8 @@ pub fn check_volume_options(
     Ok(())
 }
 
-/// Rejects a subpath that is absolute or leaves its volume or image. Symlinks are checked when it is mounted.
+/// Rejects a subpath that is absolute or leaves its volume or image. Symlinks are checked when it
+/// is mounted.
 pub fn check_subpath(subpath: &str) -> Result<(), MountError> {
     if subpath.starts_with('/') || subpath.contains('\0') {
         return Err(MountError::Subpath);
@@ -159,7 +160,8 @@ pub(crate) fn split_fields(text: &str) -> Result<Vec<String>, MountError> {
         };
 
         let unclosed = || MountError::UnterminatedQuote(text.to_owned());
-        // A doubled quote is an escaped quote. Mask those with two other bytes to find the closing quote at the same offset.
+        // A doubled quote is an escaped quote. Mask those with two other bytes to find the closing
+        // quote at the same offset.
         let masked = quoted.replace("\"\"", "\0\0");
         let end = masked.find('"').ok_or_else(unclosed)?;
         fields.push(quoted[..end].replace("\"\"", "\""));

@@ -51,8 +51,8 @@ pub fn parse_generic(text: &str) -> Result<GenericResource, ResourceError> {
     Ok(GenericResource { kind: kind.to_owned(), count, names: Vec::new() })
 }
 
-/// Parses the generic resources advertised by a node. `ssd=3` is a discrete resource; `gpu=UUID1` and `gpu=UUID2` are
-/// named resources.
+/// Parses the generic resources advertised by a node. `ssd=3` is a discrete resource; `gpu=UUID1`
+/// and `gpu=UUID2` are named resources.
 pub fn parse_advertised(entries: &[String]) -> Result<Vec<GenericResource>, ResourceError> {
     let mut resources: Vec<GenericResource> = Vec::new();
     for text in entries {

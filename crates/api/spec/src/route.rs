@@ -1,4 +1,5 @@
-//! Routes of the HTTP ingress: their syntax, canonical form and validation, and the rules that relate them to each other.
+//! Routes of the HTTP ingress: their syntax, canonical form and validation, and the rules that
+//! relate them to each other.
 
 mod conflict;
 mod credentials;

@@ -1,5 +1,6 @@
-//! Detects specs that SwarmKit accepts although no node can run them. Managers reject such a spec or warn about it,
-//! depending on the request, and the agent rejects its tasks before it does any work for them.
+//! Detects specs that SwarmKit accepts although no node can run them. Managers reject such a spec
+//! or warn about it, depending on the request, and the agent rejects its tasks before it does any
+//! work for them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -315,7 +316,8 @@ fn check_env(env: &[String]) -> Result<(), Unrunnable> {
     Ok(())
 }
 
-/// Returns whether the path is absolute or starts with a placeholder. The expanded path is checked on the node.
+/// Returns whether the path is absolute or starts with a placeholder. The expanded path is checked
+/// on the node.
 fn may_be_absolute(path: &str) -> bool {
     path.starts_with('/') || path.starts_with("{{")
 }
@@ -345,8 +347,8 @@ fn check_mount_source(mount: &Mount) -> Result<(), Unrunnable> {
     }
 }
 
-/// Checks the paths and owners of secrets and configs. The owner must be numeric because user names can only be resolved
-/// inside the image.
+/// Checks the paths and owners of secrets and configs. The owner must be numeric because user names
+/// can only be resolved inside the image.
 fn check_files(container: &ContainerSpec) -> Result<(), Unrunnable> {
     for file in file_target::files(container) {
         let mut owners = file.target.iter().flat_map(|target| [&target.uid, &target.gid]);

@@ -1,4 +1,5 @@
-//! Field-level comparison of specs. The comparison follows the protobuf descriptors, so it covers new fields automatically.
+//! Field-level comparison of specs. The comparison follows the protobuf descriptors, so it covers
+//! new fields automatically.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::LazyLock;

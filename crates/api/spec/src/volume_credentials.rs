@@ -1,8 +1,9 @@
-//! Redacts credentials in volume options (`o=username=…,password=…`) for callers that are not admins.
+//! Redacts credentials in volume options (`o=username=…,password=…`) for callers that are not
+//! admins.
 //!
-//! Filesystems differ in how they name and escape credentials. A value is therefore shown only if all of it is known to
-//! be harmless; otherwise the whole value is replaced by [`REDACTED`]. [`restore_redacted`] reverses this when a spec is
-//! written back.
+//! Filesystems differ in how they name and escape credentials. A value is therefore shown only if
+//! all of it is known to be harmless; otherwise the whole value is replaced by [`REDACTED`].
+//! [`restore_redacted`] reverses this when a spec is written back.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +52,8 @@ fn is_public_option(option: &str) -> bool {
     is_plain && PUBLIC_OPTIONS.split(' ').any(|public| public == name)
 }
 
-/// Redacts the options of a volume. The meaning of a plugin's options is unknown, so all of them are redacted.
+/// Redacts the options of a volume. The meaning of a plugin's options is unknown, so all of them
+/// are redacted.
 pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     for (key, value) in options {
         if !is_local_driver(driver) || !is_public(key, value) {
@@ -60,7 +62,8 @@ pub fn redact_options(driver: &str, options: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Redacts the current, previous and historical specs of a service, including their log drivers and routes.
+/// Redacts the current, previous and historical specs of a service, including their log drivers and
+/// routes.
 pub fn redact_service(service: &mut Service) {
     crate::route::redact_routes(service);
 
@@ -105,9 +108,11 @@ pub fn redact_task(task: &mut Task) {
     }
 }
 
-/// Replaces redacted options in `spec` with the values in `stored`, the current spec of the same service.
+/// Replaces redacted options in `spec` with the values in `stored`, the current spec of the same
+/// service.
 ///
-/// The mount must be otherwise unchanged, so that a caller cannot send stored credentials to another server.
+/// The mount must be otherwise unchanged, so that a caller cannot send stored credentials to
+/// another server.
 pub fn restore_redacted(
     spec: &mut ServiceSpec,
     stored: Option<&ServiceSpec>,

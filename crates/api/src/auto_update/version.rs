@@ -8,10 +8,12 @@ use super::AutoUpdateError;
 
 /// Maximum length of a range in bytes.
 const MAX_RANGE_LEN: usize = 200;
-/// Suffixes that mark a prerelease rather than a variant of an image, optionally followed by a number.
+/// Suffixes that mark a prerelease rather than a variant of an image, optionally followed by a
+/// number.
 const PRERELEASES: [&str; 5] = ["-alpha", "-beta", "-rc", "-pre", "-preview"];
 
-/// A range in npm's syntax, such as `^1.2`, `1.x` or `>=1.2 <2 || 3`. A version without an operator is a prefix.
+/// A range in npm's syntax, such as `^1.2`, `1.x` or `>=1.2 <2 || 3`. A version without an operator
+/// is a prefix.
 #[derive(Debug, Clone)]
 pub struct VersionRange(Vec<VersionReq>);
 
@@ -56,7 +58,8 @@ fn to_cargo_syntax(range: &str) -> String {
 }
 
 impl VersionRange {
-    /// Returns the tag with the highest version in the range that has the form of `current` and is not older than it.
+    /// Returns the tag with the highest version in the range that has the form of `current` and is
+    /// not older than it.
     pub fn select<'a>(&self, current: &TagVersion<'_>, tags: &'a [String]) -> Option<&'a str> {
         let candidates = tags.iter().filter_map(|tag| Some((TagVersion::parse(tag)?, tag)));
         let eligible = candidates.filter(|(candidate, _)| {
@@ -94,8 +97,8 @@ impl<'a> TagVersion<'a> {
         Some(Self { has_prefix: tag.starts_with('v'), components: numbers.len(), version, suffix })
     }
 
-    /// Returns whether the tag has the same form and variant as `current` and is not older. A prerelease is only
-    /// replaced by a release.
+    /// Returns whether the tag has the same form and variant as `current` and is not older. A
+    /// prerelease is only replaced by a release.
     fn can_replace(&self, current: &Self) -> bool {
         let word = current.suffix.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
 

@@ -1,4 +1,5 @@
-//! Repository URLs and refs. Only forms that cannot select another transport or pass an option to `git` or `ssh` are accepted.
+//! Repository URLs and refs. Only forms that cannot select another transport or pass an option to
+//! `git` or `ssh` are accepted.
 
 use std::net::Ipv6Addr;
 
@@ -62,7 +63,8 @@ impl GitUrl {
     }
 }
 
-/// Applies the rules of `git check-ref-format`, and rejects the prefixes of options and forced refspecs.
+/// Applies the rules of `git check-ref-format`, and rejects the prefixes of options and forced
+/// refspecs.
 pub fn is_valid_ref(name: &str) -> bool {
     if name.is_empty() {
         return true;

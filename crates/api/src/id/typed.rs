@@ -1,7 +1,7 @@
 //! IDs whose type names the kind of their object, so that a node's ID cannot be passed as a task's.
 //!
-//! [`Id`] and [`IdBuf`] are a borrowed and an owned string, like `Path` and `PathBuf`. They compare,
-//! sort, hash and print as their text.
+//! [`Id`] and [`IdBuf`] are a borrowed and an owned string, like `Path` and `PathBuf`. They
+//! compare, sort, hash and print as their text.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -40,7 +40,8 @@ impl<T> Id<T> {
         Self::ref_cast(text)
     }
 
-    /// Like [`Self::new`], but returns `None` for the empty string, by which protobuf means "unset".
+    /// Like [`Self::new`], but returns `None` for the empty string, by which protobuf means
+    /// "unset".
     pub fn non_empty(text: &str) -> Option<&Self> {
         if text.is_empty() { None } else { Some(Self::new(text)) }
     }

@@ -1,5 +1,5 @@
-//! Generates service and container names of the form `adjective_scientist`, such as `quiet_faraday`, which are easier to
-//! distinguish than IDs.
+//! Generates service and container names of the form `adjective_scientist`, such as
+//! `quiet_faraday`, which are easier to distinguish than IDs.
 
 const ADJECTIVES: &[&str] = &[
     "agile", "amber", "brisk", "calm", "careful", "cheerful", "clever", "cosy", "curious",
@@ -73,12 +73,14 @@ const SCIENTISTS: &[&str] = &[
     "volta",
 ];
 
-/// Returns a name with a random suffix, such as `keen_lovelace_3fa2`, for callers that cannot retry after a conflict.
+/// Returns a name with a random suffix, such as `keen_lovelace_3fa2`, for callers that cannot retry
+/// after a conflict.
 pub fn random() -> String {
     format!("{}_{:04x}", generate(rand::random(), 1), rand::random::<u16>())
 }
 
-/// Returns the name selected by `random`. From the second attempt on, the attempt number is appended to avoid a conflict.
+/// Returns the name selected by `random`. From the second attempt on, the attempt number is
+/// appended to avoid a conflict.
 pub fn generate(random: u64, attempt: u32) -> String {
     let adjectives = ADJECTIVES.len() as u64;
     let scientists = SCIENTISTS.len() as u64;

@@ -15,8 +15,8 @@ impl ClientRole {
 }
 
 impl ApiClient {
-    /// Returns whether the client may modify objects in `stack`. An empty `stack` means objects that belong to no stack.
-    /// Always false for viewers.
+    /// Returns whether the client may modify objects in `stack`. An empty `stack` means objects
+    /// that belong to no stack. Always false for viewers.
     pub fn may_change(&self, stack: &str) -> bool {
         match self.role() {
             ClientRole::Admin => true,
@@ -27,7 +27,8 @@ impl ApiClient {
         }
     }
 
-    /// Returns whether the client may modify the object with these annotations. System objects are admin-only.
+    /// Returns whether the client may modify the object with these annotations. System objects are
+    /// admin-only.
     pub fn may_change_object(&self, annotations: Option<&Annotations>) -> bool {
         let is_system = stack::is_system(annotations.map(|annotations| &annotations.labels));
         self.may_change(stack::namespace(annotations))

@@ -47,8 +47,8 @@ impl Network {
 }
 
 impl NetworkSpec {
-    /// Returns whether each node takes the subnet and options from its own config-only network and allocates the
-    /// addresses. Overlay networks contain a copy of one configuration instead.
+    /// Returns whether each node takes the subnet and options from its own config-only network and
+    /// allocates the addresses. Overlay networks contain a copy of one configuration instead.
     pub fn is_configured_per_node(&self) -> bool {
         !self.config_from.is_empty()
             && self.ipam.is_empty()
@@ -63,7 +63,8 @@ impl NetworkSpec {
         driver == Driver::Bridge || (driver.is_lan() && !has_parent)
     }
 
-    /// Returns the name of the encapsulation used between nodes and its per-packet overhead in bytes.
+    /// Returns the name of the encapsulation used between nodes and its per-packet overhead in
+    /// bytes.
     pub fn encapsulation(&self) -> (&'static str, u32) {
         if self.is_encrypted() {
             ("VXLAN in WireGuard", VXLAN_OVERHEAD + WIREGUARD_OVERHEAD)
@@ -72,7 +73,8 @@ impl NetworkSpec {
         }
     }
 
-    /// Returns whether traffic between nodes is encrypted. Overlay networks are encrypted by default.
+    /// Returns whether traffic between nodes is encrypted. Overlay networks are encrypted by
+    /// default.
     pub fn is_encrypted(&self) -> bool {
         let is_overlay = Driver::from_spec(Some(self)) == Driver::Overlay;
         is_overlay && self.driver_opts.get("encrypted").is_none_or(|value| value != "false")

@@ -23,7 +23,8 @@ impl Node {
         }
     }
 
-    /// Returns whether another node registered the same hostname first. The hostname then resolves to that node.
+    /// Returns whether another node registered the same hostname first. The hostname then resolves
+    /// to that node.
     pub fn has_hostname_conflict(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.hostname_conflict)
     }
@@ -33,14 +34,15 @@ impl Node {
         !self.join_hostname.is_empty() && !self.join_hostname.eq_ignore_ascii_case(self.hostname())
     }
 
-    /// Returns the hostname if it can be trusted, meaning that the node joined with this hostname and no other node
-    /// registered it first. The check is needed because a node can report any hostname after joining.
+    /// Returns the hostname if it can be trusted, meaning that the node joined with this hostname
+    /// and no other node registered it first. The check is needed because a node can report any
+    /// hostname after joining.
     pub fn verified_hostname(&self) -> Option<&str> {
         (!self.is_renamed() && !self.has_hostname_conflict()).then(|| self.hostname())
     }
 
-    /// Returns a name that the node cannot spoof: its verified hostname, or otherwise its ID. Managers are trusted with
-    /// any hostname.
+    /// Returns a name that the node cannot spoof: its verified hostname, or otherwise its ID.
+    /// Managers are trusted with any hostname.
     pub fn trusted_name(&self) -> &str {
         match self.role() {
             NodeRole::Manager => self.hostname(),
@@ -75,12 +77,14 @@ impl Node {
             && !self.is_shutting_down()
     }
 
-    /// Returns whether the node has reported a host shutdown and its daemon has not registered again since.
+    /// Returns whether the node has reported a host shutdown and its daemon has not registered
+    /// again since.
     pub fn is_shutting_down(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.shutting_down)
     }
 
-    /// Returns the configured role. The managers change the actual `role` to match once doing so is safe.
+    /// Returns the configured role. The managers change the actual `role` to match once doing so is
+    /// safe.
     pub fn desired_role(&self) -> NodeRole {
         self.spec.as_ref().map_or(NodeRole::Worker, |spec| spec.desired_role())
     }

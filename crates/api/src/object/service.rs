@@ -35,13 +35,15 @@ impl ServiceSpec {
         matches!(self.mode, Some(Mode::ReplicatedJob(_) | Mode::GlobalJob(_)))
     }
 
-    /// Returns whether the service is a global service or global job, with one task per eligible node.
+    /// Returns whether the service is a global service or global job, with one task per eligible
+    /// node.
     pub fn is_global(&self) -> bool {
         matches!(self.mode, Some(Mode::Global(_) | Mode::GlobalJob(_)))
     }
 
-    /// Sets the replica count. Returns `false` if the service mode has no replica count. If a job allowed all of its tasks
-    /// to run concurrently, its concurrency limit is set to the new count as well.
+    /// Sets the replica count. Returns `false` if the service mode has no replica count. If a job
+    /// allowed all of its tasks to run concurrently, its concurrency limit is set to the new count
+    /// as well.
     #[must_use]
     pub fn set_replicas(&mut self, replicas: u64) -> bool {
         match &mut self.mode {
@@ -72,8 +74,8 @@ impl ServiceSpec {
         self.endpoint.as_ref().map_or(&[], |endpoint| &endpoint.ports)
     }
 
-    /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and services with a static address,
-    /// host ports or writable mounts.
+    /// Returns whether two tasks of a slot can safely overlap. False for singletons, jobs, and
+    /// services with a static address, host ports or writable mounts.
     pub fn tasks_may_overlap(&self) -> bool {
         let is_single_task =
             self.task.as_ref().is_some_and(|task| task.singleton || task.has_static_address());
@@ -113,7 +115,8 @@ impl Service {
         self.spec.as_ref().is_some_and(ServiceSpec::is_job)
     }
 
-    /// Returns whether the service is a global service or global job, with one task per eligible node.
+    /// Returns whether the service is a global service or global job, with one task per eligible
+    /// node.
     pub fn is_global(&self) -> bool {
         self.spec.as_ref().is_some_and(ServiceSpec::is_global)
     }
@@ -136,7 +139,8 @@ impl Service {
         self.spec.as_ref().map_or(&[], ServiceSpec::networks)
     }
 
-    /// Returns the ports requested in the spec, except those that the HTTP ingress has taken over from Traefik.
+    /// Returns the ports requested in the spec, except those that the HTTP ingress has taken over
+    /// from Traefik.
     pub fn ports(&self) -> &[PortConfig] {
         match self.label_routes.as_ref().and_then(|labels| labels.endpoint.as_ref()) {
             Some(remaining) => &remaining.ports,
@@ -144,8 +148,8 @@ impl Service {
         }
     }
 
-    /// Returns the ports that are unavailable to other services: the ports in the spec and the dynamic ports allocated
-    /// for it. Allocations that the spec no longer requests are excluded.
+    /// Returns the ports that are unavailable to other services: the ports in the spec and the
+    /// dynamic ports allocated for it. Allocations that the spec no longer requests are excluded.
     pub fn reserved_ports(&self) -> impl Iterator<Item = &PortConfig> {
         let allocated = self.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         let dynamic = allocated.filter(|port| {
@@ -171,7 +175,8 @@ impl Service {
         self.job_status.as_ref()?.runs.last()
     }
 
-    /// Returns whether `task` has the current spec version or, for a job, belongs to the latest run.
+    /// Returns whether `task` has the current spec version or, for a job, belongs to the latest
+    /// run.
     pub fn is_current_task(&self, task: &Task) -> bool {
         match self.latest_run() {
             Some(run) => run.iteration == task.job_iteration,
@@ -189,7 +194,8 @@ impl Service {
         self.update_status.as_ref().map_or(UpdateState::UpdateNone, |status| status.state())
     }
 
-    /// Returns whether an update or rollback is incomplete. Tasks with the previous spec may still exist and be restarted.
+    /// Returns whether an update or rollback is incomplete. Tasks with the previous spec may still
+    /// exist and be restarted.
     pub fn is_updating(&self) -> bool {
         use UpdateState::{RollbackCompleted, UpdateCompleted, UpdateNone};
         !matches!(self.update_state(), UpdateNone | UpdateCompleted | RollbackCompleted)

@@ -8,7 +8,8 @@ use crate::sanitize;
 const MAX_USERNS_FALLBACK_LEN: usize = 256;
 
 impl Task {
-    /// Returns the observed state, as reported by the agent or set by the manager before assignment.
+    /// Returns the observed state, as reported by the agent or set by the manager before
+    /// assignment.
     pub fn state(&self) -> TaskState {
         self.status.as_ref().map_or(TaskState::New, |s| s.state())
     }
@@ -28,7 +29,8 @@ impl Task {
         (TaskState::Assigned..=TaskState::Running).contains(&self.state())
     }
 
-    /// Returns whether this is a job task that completed successfully. Such a task is never replaced.
+    /// Returns whether this is a job task that completed successfully. Such a task is never
+    /// replaced.
     pub fn is_completed_job_task(&self) -> bool {
         self.state() == TaskState::Complete && self.desired_state() == TaskState::Complete
     }
@@ -45,7 +47,8 @@ impl Task {
             && !self.is_terminal()
     }
 
-    /// Returns the reported reason why the task is not running. Empty if the task is running or exited normally.
+    /// Returns the reported reason why the task is not running. Empty if the task is running or
+    /// exited normally.
     pub fn status_reason(&self) -> &str {
         match &self.status {
             Some(status) if !status.err.is_empty() => &status.err,
@@ -57,8 +60,8 @@ impl Task {
         }
     }
 
-    /// Like [`Self::status_reason`], but also explains an eviction, or why the task has not started yet. The text does not
-    /// depend on the current time.
+    /// Like [`Self::status_reason`], but also explains an eviction, or why the task has not started
+    /// yet. The text does not depend on the current time.
     pub fn pending_reason(&self) -> String {
         if !self.eviction_reason.is_empty() && !self.should_run() {
             return self.eviction_reason.clone();
@@ -107,7 +110,8 @@ impl Task {
         annotation_name(self.service_annotations.as_ref())
     }
 
-    /// Returns the reason that the task's container fell back to the host user namespace, if it did.
+    /// Returns the reason that the task's container fell back to the host user namespace, if it
+    /// did.
     pub fn userns_fallback(&self) -> Option<&str> {
         let container = self.status.as_ref()?.container.as_ref()?;
         Some(container.userns_fallback.as_str()).filter(|reason| !reason.is_empty())
@@ -129,8 +133,8 @@ impl Task {
 }
 
 impl TaskStatus {
-    /// Truncates the message and error. Their text can originate from an image, container or registry, and every manager
-    /// stores it for every task.
+    /// Truncates the message and error. Their text can originate from an image, container or
+    /// registry, and every manager stores it for every task.
     pub fn truncate_messages(&mut self) {
         sanitize::truncate_middle(&mut self.message, sanitize::MAX_MESSAGE_LEN);
         sanitize::truncate_middle(&mut self.err, sanitize::MAX_MESSAGE_LEN);

@@ -8,7 +8,8 @@ use crate::generated::{
 };
 
 impl HttpRoute {
-    /// Returns the host and path, such as `shop.example.com/api`. The host is `*` if the route matches every host.
+    /// Returns the host and path, such as `shop.example.com/api`. The host is `*` if the route
+    /// matches every host.
     pub fn name(&self) -> String {
         let path = if self.path == "/" { "" } else { self.path.as_str() };
         match self.host.as_str() {
@@ -18,7 +19,8 @@ impl HttpRoute {
         }
     }
 
-    /// Returns the options that determine the precedence among the routes with the same name, each with a leading comma.
+    /// Returns the options that determine the precedence among the routes with the same name, each
+    /// with a leading comma.
     pub fn match_options(&self) -> String {
         let mut options = String::new();
         if self.path_match() != PathMatch::Prefix {
@@ -72,7 +74,8 @@ impl HttpRoute {
     }
 }
 
-/// Formats the match and the backend in the syntax of `--route`. The certificate and the middleware are omitted.
+/// Formats the match and the backend in the syntax of `--route`. The certificate and the middleware
+/// are omitted.
 impl fmt::Display for HttpRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.scheme() == RouteScheme::Http { "http://" } else { "" };

@@ -28,8 +28,8 @@ impl UnixTime {
         self.0
     }
 
-    /// Returns the time that has passed since `earlier`. It is zero if `earlier` is later, as it can
-    /// be when it was recorded by another clock.
+    /// Returns the time that has passed since `earlier`. It is zero if `earlier` is later, as it
+    /// can be when it was recorded by another clock.
     pub fn saturating_duration_since(self, earlier: Self) -> Duration {
         if self <= earlier {
             return Duration::ZERO;

@@ -1,4 +1,5 @@
-//! Repository prefixes of rules. Equivalent names of a registry are normalized, so that another spelling does not evade a rule.
+//! Repository prefixes of rules. Equivalent names of a registry are normalized, so that another
+//! spelling does not evade a rule.
 
 use std::net::IpAddr;
 
@@ -19,8 +20,9 @@ const HTTPS_PORT: u16 = 443;
 )]
 pub struct PrefixError(pub String);
 
-/// Converts a prefix to its stored form. A trailing `/` or `/*` is allowed. As in an image name, `nginx` stands for
-/// `docker.io/library/nginx`, whereas `team/` and `docker.io/team` name a Docker Hub namespace.
+/// Converts a prefix to its stored form. A trailing `/` or `/*` is allowed. As in an image name,
+/// `nginx` stands for `docker.io/library/nginx`, whereas `team/` and `docker.io/team` name a Docker
+/// Hub namespace.
 pub fn normalize_prefix(text: &str) -> Result<String, PrefixError> {
     if text == ANY_IMAGE {
         return Ok(text.to_owned());
@@ -41,7 +43,8 @@ pub(super) fn names_registry(prefix: &str) -> bool {
     !matches!(prefix.split('/').next(), Some(ANY_IMAGE | DOCKER_HUB))
 }
 
-/// Returns the normalized registry and repository of `image`, or `None` if it is an ID, a prefix of one, or invalid.
+/// Returns the normalized registry and repository of `image`, or `None` if it is an ID, a prefix of
+/// one, or invalid.
 pub(super) fn repository_name(image: &str, registry_hosts: &[String]) -> Option<String> {
     if image.starts_with("sha256:") {
         return None;
@@ -69,7 +72,8 @@ pub(super) fn match_length(
     is_match.then(|| prefix.split('/').count())
 }
 
-/// Splits `prefix` into its registry, which is the same for all names of the cluster registry, and its path.
+/// Splits `prefix` into its registry, which is the same for all names of the cluster registry, and
+/// its path.
 pub(super) fn resolve_prefix<'a>(prefix: &'a str, registry_hosts: &[String]) -> (String, &'a str) {
     let (host, path) = prefix.split_once('/').unwrap_or((prefix, ""));
     (resolve_alias(host, registry_hosts), path)

@@ -16,7 +16,8 @@ fn signed_by(signer: Signer) -> ImageEvidence {
     ImageEvidence { digest: digest("a"), signers, ..ImageEvidence::default() }
 }
 
-/// Evaluates an image with the digest `a` against `rule`, in a policy that has the keys `release` and `test`.
+/// Evaluates an image with the digest `a` against `rule`, in a policy that has the keys `release`
+/// and `test`.
 fn evaluate(rule: &TrustRule, evidence: Option<&ImageEvidence>) -> Option<Violation> {
     let key = |name: &str| TrustKey {
         name: name.into(),

@@ -31,7 +31,8 @@ pub enum ViolationReason {
     Unresolved,
     /// None of the rule's `signers` signed the image.
     NotSigned { signers: Vec<String> },
-    /// The rule requires a signature that names the repository, and its signers signed only the digest.
+    /// The rule requires a signature that names the repository, and its signers signed only the
+    /// digest.
     RepositoryNotSigned,
     /// The rule limits the severity, and there is no scan result.
     NotScanned,

@@ -1,5 +1,5 @@
-//! Checks that must precede the `gotmpl` parser, which accepts unclosed blocks, ignores an extra `end`, and recurses once
-//! for each `else if` without a limit.
+//! Checks that must precede the `gotmpl` parser, which accepts unclosed blocks, ignores an extra
+//! `end`, and recurses once for each `else if` without a limit.
 
 /// Maximum number of `else if` and `else with` actions in a template.
 const MAX_CHAINED_BRANCHES: usize = 128;
@@ -51,7 +51,8 @@ impl Action<'_> {
 
 /// Reports the first block error that Go would reject.
 pub fn check(source: &str) -> Result<(), BlockError> {
-    // String literals are not skipped, so that the limit holds even if `gotmpl` delimits them differently.
+    // String literals are not skipped, so that the limit holds even if `gotmpl` delimits them
+    // differently.
     let chained_branches =
         source.split("{{").skip(1).filter(|text| is_chained_branch(text)).count();
     if chained_branches > MAX_CHAINED_BRANCHES {
@@ -111,9 +112,11 @@ fn strip_trim_markers(text: &str) -> &str {
     text.strip_suffix('-').filter(|rest| rest.ends_with(char::is_whitespace)).unwrap_or(text)
 }
 
-/// Returns the length in bytes of an action up to its closing braces, and the part of it outside strings and comments.
+/// Returns the length in bytes of an action up to its closing braces, and the part of it outside
+/// strings and comments.
 ///
-/// Must delimit comments and literals exactly like the `gotmpl` lexer. Otherwise a quote could hide actions from the limits.
+/// Must delimit comments and literals exactly like the `gotmpl` lexer. Otherwise a quote could hide
+/// actions from the limits.
 fn measure(action: &str) -> (usize, usize) {
     let comment = action.strip_prefix('-').unwrap_or(action).trim_start().strip_prefix("/*");
     let code = match comment {

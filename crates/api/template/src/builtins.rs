@@ -1,4 +1,5 @@
-//! The built-in functions of Go templates. `eval` implements `and` and `or`, which evaluate their arguments lazily.
+//! The built-in functions of Go templates. `eval` implements `and` and `or`, which evaluate their
+//! arguments lazily.
 
 use std::cmp::Ordering;
 
@@ -98,7 +99,8 @@ fn index(object: &Value, key: &Value) -> Result<Value> {
     }
 }
 
-/// Slices a string by bytes, or a list. The bytes of a partial character are replaced, because strings are UTF-8.
+/// Slices a string by bytes, or a list. The bytes of a partial character are replaced, because
+/// strings are UTF-8.
 fn slice(object: &Value, bounds: &[Value], budget: &Budget) -> Result<Value> {
     let bounds: Vec<usize> = bounds.iter().map(position).collect::<Result<_>>()?;
     let range = |len| match bounds[..] {

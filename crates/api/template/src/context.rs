@@ -47,8 +47,8 @@ pub enum LookupSource {
 pub type Lookup<'f, 'v> = &'f dyn Fn(LookupSource, &str) -> Option<&'v [u8]>;
 
 impl Context {
-    /// Returns the values with which a spec is validated before it has tasks. Except for the labels, they are those of
-    /// SwarmKit, so that the same templates fail.
+    /// Returns the values with which a spec is validated before it has tasks. Except for the
+    /// labels, they are those of SwarmKit, so that the same templates fail.
     pub fn sample(service_labels: BTreeMap<String, String>) -> Self {
         Self {
             service_id: "serviceid".into(),
@@ -119,7 +119,8 @@ impl Environment for TaskEnvironment<'_, '_> {
 }
 
 impl TaskEnvironment<'_, '_> {
-    /// Looks up a value. A missing variable is an empty string, whereas a missing secret or config is an error.
+    /// Looks up a value. A missing variable is an empty string, whereas a missing secret or config
+    /// is an error.
     fn resolve(
         &self,
         source: LookupSource,

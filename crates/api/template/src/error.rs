@@ -5,8 +5,8 @@ use super::blocks::{self, BlockError};
 /// Maximum number of placeholder characters included in an error message.
 const MAX_EXCERPT_LEN: usize = 80;
 
-/// The cause of a failure to parse or execute a template. Messages of the engine name types and never contain values,
-/// which may be secrets.
+/// The cause of a failure to parse or execute a template. Messages of the engine name types and
+/// never contain values, which may be secrets.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// The parser rejected the text.

@@ -1,6 +1,7 @@
 //! Executes a parsed template.
 //!
-//! `gotmpl`'s executor is not used, because it has no budget and makes copies of secrets that are not zeroized.
+//! `gotmpl`'s executor is not used, because it has no budget and makes copies of secrets that are
+//! not zeroized.
 
 use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, SmolStr, TemplateNode};
 
@@ -10,19 +11,21 @@ use super::parse::Template;
 use super::value::Value;
 use super::{builtins, print};
 
-/// Maximum nesting of blocks, template calls and parentheses, which bounds the stack of an execution.
+/// Maximum nesting of blocks, template calls and parentheses, which bounds the stack of an
+/// execution.
 const MAX_DEPTH: usize = 256;
 
 type Result<T, E = Cause> = std::result::Result<T, E>;
 
 /// The fields, methods and functions that an application provides to its templates.
 pub trait Environment {
-    /// Calls a function. Returns `None` to use the built-in function of that name. The string arguments have been charged
-    /// to `budget`; the function charges any further work.
+    /// Calls a function. Returns `None` to use the built-in function of that name. The string
+    /// arguments have been charged to `budget`; the function charges any further work.
     fn call(&self, name: &str, args: &[Value], budget: &Budget) -> Option<Result<Value>>;
 
-    /// Returns the field `name` of `object`, which is the field `parent` of another object unless `parent` is empty. By
-    /// default, a missing map key is an error, as with Go's option `missingkey=error`.
+    /// Returns the field `name` of `object`, which is the field `parent` of another object unless
+    /// `parent` is empty. By default, a missing map key is an error, as with Go's option
+    /// `missingkey=error`.
     fn field(&self, object: &Value, _parent: &str, name: &str) -> Result<Value> {
         object.get(name).cloned().ok_or_else(|| match object {
             Value::Map(_) => Cause::failed(format!("map has no entry for key \"{name}\"")),
@@ -222,7 +225,8 @@ impl<'a> Execution<'a> {
         Ok(value)
     }
 
-    /// Evaluates `first` with `operands` as its arguments. `input` from the previous command is the last argument.
+    /// Evaluates `first` with `operands` as its arguments. `input` from the previous command is the
+    /// last argument.
     fn evaluate(
         &mut self,
         first: &'a Expr,

@@ -1,6 +1,7 @@
 //! Formats floating-point numbers like Go's `strconv`.
 
-/// Default number of digits after the decimal point, and the exponent from which `%g` uses scientific notation.
+/// Default number of digits after the decimal point, and the exponent from which `%g` uses
+/// scientific notation.
 const DEFAULT_PRECISION: usize = 6;
 
 /// Formats the absolute value of `number`. Returns `None` if the verb does not apply to floats.
@@ -19,7 +20,8 @@ pub fn format(number: f64, verb: char, precision: Option<usize>) -> Option<Strin
     Some(if verb.is_ascii_uppercase() { text.to_ascii_uppercase() } else { text })
 }
 
-/// Returns the mantissa with `digits` decimals, or with as few as identify the number, and the exponent.
+/// Returns the mantissa with `digits` decimals, or with as few as identify the number, and the
+/// exponent.
 fn decompose(number: f64, digits: Option<usize>) -> (String, i32) {
     let text = match digits {
         Some(digits) => format!("{number:.digits$e}"),

@@ -1,9 +1,10 @@
-//! Go's `text/template` language. [`Template`] is the engine, which `swarmctl --format` also uses. [`Expander`]
-//! applies it to the environment values, hostname, mounts, and templated configs and secrets of a task. Managers validate
-//! templates when a service is created, and the agent expands them for each task.
+//! Go's `text/template` language. [`Template`] is the engine, which `swarmctl --format` also uses.
+//! [`Expander`] applies it to the environment values, hostname, mounts, and templated configs and
+//! secrets of a task. Managers validate templates when a service is created, and the agent expands
+//! them for each task.
 //!
-//! Templates are untrusted input that the daemon evaluates. Their size is limited before they are parsed, and all
-//! templates of a task share the budget of one [`Expander`].
+//! Templates are untrusted input that the daemon evaluates. Their size is limited before they are
+//! parsed, and all templates of a task share the budget of one [`Expander`].
 #![forbid(unsafe_code)]
 
 pub mod blocks;
@@ -37,12 +38,14 @@ pub use self::value::Value;
 pub const DRIVER: &str = "golang";
 /// Maximum total number of bytes that a task's placeholders may read, compare and print.
 const TASK_BUDGET: usize = 4 << 20;
-/// Part of the task budget that a hostname or volume name may use, in bytes. Kept small because the managers also expand
-/// these for every task.
+/// Part of the task budget that a hostname or volume name may use, in bytes. Kept small because the
+/// managers also expand these for every task.
 const NAME_BUDGET: usize = 64 << 10;
-/// Maximum size of one placeholder in bytes, excluding string literals. Limits the arguments of a function.
+/// Maximum size of one placeholder in bytes, excluding string literals. Limits the arguments of a
+/// function.
 const MAX_ACTION_BYTES: usize = 4 << 10;
-/// Maximum size of all placeholders in bytes, excluding string literals. Limits the size of the syntax tree.
+/// Maximum size of all placeholders in bytes, excluding string literals. Limits the size of the
+/// syntax tree.
 const MAX_TOTAL_BYTES: usize = 256 << 10;
 
 /// Expands the templates of one task within a shared budget.
@@ -111,7 +114,8 @@ impl<'a> Expander<'a> {
     }
 }
 
-/// Parses the template of a task. Rejects oversized actions before the parser allocates memory for them.
+/// Parses the template of a task. Rejects oversized actions before the parser allocates memory for
+/// them.
 fn parse(source: &str, functions: &[&str]) -> Result<Template, TemplateError> {
     let mut total_bytes = 0;
     for action in blocks::actions(source) {
@@ -136,7 +140,8 @@ fn parse(source: &str, functions: &[&str]) -> Result<Template, TemplateError> {
     Template::parse(source, functions).map_err(|failure| TemplateError::new(source, failure))
 }
 
-/// Validates a value template without its service. Ignores failures that may depend on the service's labels.
+/// Validates a value template without its service. Ignores failures that may depend on the
+/// service's labels.
 pub fn check_value(template: &str) -> Result<(), TemplateError> {
     match Expander::new(&Context::sample(BTreeMap::new())).expand_value(template) {
         Ok(_) | Err(TemplateError::Failed { .. }) => Ok(()),
@@ -149,7 +154,8 @@ pub fn mask_placeholders(template: &str) -> Result<String, TemplateError> {
     parse(template, VALUE_FUNCTIONS).map(|template| template.mask_placeholders())
 }
 
-/// Validates the data of a templated config or secret. Rejects only templates that no task could expand.
+/// Validates the data of a templated config or secret. Rejects only templates that no task could
+/// expand.
 pub fn check_data(data: &[u8]) -> Result<(), TemplateError> {
     let source = std::str::from_utf8(data).map_err(|_| TemplateError::InvalidUtf8)?;
     let root = Context::default().to_value();

@@ -1,4 +1,5 @@
-//! Parses a template with `gotmpl`, and applies the rules that Go checks while parsing and `gotmpl` does not.
+//! Parses a template with `gotmpl`, and applies the rules that Go checks while parsing and `gotmpl`
+//! does not.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -41,7 +42,8 @@ impl Template {
         self.root.nodes.iter().map(mask).collect()
     }
 
-    /// Returns the offsets and paths of the fields that every execution evaluates at the start of an action.
+    /// Returns the offsets and paths of the fields that every execution evaluates at the start of
+    /// an action.
     pub(super) fn unconditional_fields(&self) -> impl Iterator<Item = (usize, &[SmolStr])> {
         self.root.nodes.iter().filter_map(|node| {
             let pipe = match node {

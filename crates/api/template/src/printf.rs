@@ -1,4 +1,5 @@
-//! Interprets the format strings of `printf`. As in Go, errors in the format are described in the output.
+//! Interprets the format strings of `printf`. As in Go, errors in the format are described in the
+//! output.
 
 use super::budget::{Budget, Output};
 use super::error::Cause;

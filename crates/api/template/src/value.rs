@@ -67,8 +67,8 @@ impl Value {
         }
     }
 
-    /// Returns whether this is a map of strings, such as labels. Only the first and last entries are examined, so that
-    /// the cost is constant.
+    /// Returns whether this is a map of strings, such as labels. Only the first and last entries
+    /// are examined, so that the cost is constant.
     pub(super) fn is_string_map(&self) -> bool {
         let Self::Map(entries) = self else { return false };
         let mut ends = entries.first_key_value().into_iter().chain(entries.last_key_value());

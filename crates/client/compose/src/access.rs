@@ -1,4 +1,5 @@
-//! Access to the files that a load may read. All I/O goes through [`FileAccess`]. Errors never include file contents.
+//! Access to the files that a load may read. All I/O goes through [`FileAccess`]. Errors never
+//! include file contents.
 
 mod directory;
 mod host;
@@ -17,21 +18,24 @@ pub trait FileAccess: Debug + Send + Sync {
     /// Reads a regular file. Fails if it is larger than `max_bytes`.
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>>;
 
-    /// Returns whether `path` exists. Also returns true if it exists but cannot be read, so that reading it reports the reason.
+    /// Returns whether `path` exists. Also returns true if it exists but cannot be read, so that
+    /// reading it reports the reason.
     fn exists(&self, path: &Path) -> bool;
 
-    /// Returns the location of `path` on this host, for build contexts and Dockerfiles, which the caller reads itself.
+    /// Returns the location of `path` on this host, for build contexts and Dockerfiles, which the
+    /// caller reads itself.
     fn host_path(&self, path: &Path) -> io::Result<PathBuf>;
 
-    /// Returns whether paths refer to the user's own filesystem. Only then do the working directory, its parents and `~` apply,
-    /// and only then can a relative path be the source of a bind mount.
+    /// Returns whether paths refer to the user's own filesystem. Only then do the working
+    /// directory, its parents and `~` apply, and only then can a relative path be the source of a
+    /// bind mount.
     fn is_host(&self) -> bool {
         false
     }
 
-    /// Returns whether this is only a part of a project that may have been deployed with other files and variables. Missing
-    /// secret and config data is then left empty and builds are not located, so that the caller can keep the deployed versions.
-    /// An unset variable is an error.
+    /// Returns whether this is only a part of a project that may have been deployed with other
+    /// files and variables. Missing secret and config data is then left empty and builds are not
+    /// located, so that the caller can keep the deployed versions. An unset variable is an error.
     fn is_partial(&self) -> bool {
         false
     }

@@ -1,5 +1,5 @@
-//! Rejects unknown and unsupported keys and warns about ignored keys. Only keys are checked here; `normalize` and
-//! `convert` validate values.
+//! Rejects unknown and unsupported keys and warns about ignored keys. Only keys are checked here;
+//! `normalize` and `convert` validate values.
 
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::{Entry, Node, Value};
@@ -23,7 +23,8 @@ pub fn check(root: &Node, report: &mut Report) {
     check_node(root, "", "", Pass::All, report);
 }
 
-/// Rejects the unknown keys of one document. Unsupported keys matter only after merging and selecting profiles.
+/// Rejects the unknown keys of one document. Unsupported keys matter only after merging and
+/// selecting profiles.
 pub fn check_names(root: &Node, report: &mut Report) {
     check_node(root, "", "", Pass::Names, report);
 }

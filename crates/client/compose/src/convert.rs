@@ -1,4 +1,5 @@
-//! Converts the merged tree to the specs of a stack. Reads exactly the keys that the schema marks as supported.
+//! Converts the merged tree to the specs of a stack. Reads exactly the keys that the schema marks
+//! as supported.
 
 mod attachment;
 mod auto_update;
@@ -100,12 +101,14 @@ fn check_unique_names(stack: &Stack, report: &mut Report) {
     check_duplicate_names("configs", names, &stack.positions, report);
 }
 
-/// Validates the mode of each service and the extension keys that depend on it, without reading any file.
+/// Validates the mode of each service and the extension keys that depend on it, without reading any
+/// file.
 pub fn check_extensions(root: &Node, stack: &str, context: &LoadContext, report: &mut Report) {
     Converter::new(root, stack, context, report).check_service_extensions();
 }
 
-/// Reports objects in a section that would be created with the same name. `names` contains pairs of key and cluster name.
+/// Reports objects in a section that would be created with the same name. `names` contains pairs of
+/// key and cluster name.
 fn check_duplicate_names<'a>(
     section: &str,
     names: impl Iterator<Item = (&'a str, &'a str)>,
@@ -141,13 +144,14 @@ fn object_positions(root: &View<'_>) -> BTreeMap<String, Position> {
     positions
 }
 
-/// Returns the cluster name of a stack's network, secret, config or volume: the explicit name if set, otherwise `<stack>_<key>`.
+/// Returns the cluster name of a stack's network, secret, config or volume: the explicit name if
+/// set, otherwise `<stack>_<key>`.
 pub fn scoped_name(stack: &str, key: &str, explicit_name: Option<&str>) -> String {
     explicit_name.map_or_else(|| format!("{stack}_{key}"), str::to_owned)
 }
 
-/// Returns the cluster name of a stack's service. A key such as `laravel.test` is not a DNS label, so its dots are replaced;
-/// the key remains a network alias.
+/// Returns the cluster name of a stack's service. A key such as `laravel.test` is not a DNS label,
+/// so its dots are replaced; the key remains a network alias.
 fn service_name(stack: &str, key: &str) -> String {
     scoped_name(stack, &key.replace('.', "-"), None)
 }
@@ -220,8 +224,8 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Parses the common fields of the object at `view`. `creation_only_keys` lists the keys that do not apply to
-    /// external objects.
+    /// Parses the common fields of the object at `view`. `creation_only_keys` lists the keys that
+    /// do not apply to external objects.
     fn object_meta(
         &mut self,
         entry: &Entry,

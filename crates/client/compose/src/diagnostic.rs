@@ -1,4 +1,5 @@
-//! Compose file diagnostics with source positions. Errors are collected so that a single run reports all of them.
+//! Compose file diagnostics with source positions. Errors are collected so that a single run
+//! reports all of them.
 //!
 //! Messages never contain a secret or the value of a variable defined outside the file.
 
@@ -31,7 +32,8 @@ const MAX_MESSAGE_CHARS: usize = 2000;
 pub struct Diagnostic {
     /// Source position, if the diagnostic refers to one.
     pub position: Option<Position>,
-    /// Path of the key, such as `services.web.image`. Empty if the diagnostic applies to the whole file.
+    /// Path of the key, such as `services.web.image`. Empty if the diagnostic applies to the whole
+    /// file.
     pub path: String,
     /// Description of the problem and how to fix it.
     pub message: String,
@@ -66,7 +68,8 @@ impl Display for Diagnostic {
     }
 }
 
-/// All errors found in the sources, sorted by position; never empty. Displayed as one line per error.
+/// All errors found in the sources, sorted by position; never empty. Displayed as one line per
+/// error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct ComposeErrors(pub Vec<Diagnostic>);
 
@@ -125,7 +128,8 @@ impl Report {
         if self.errors.is_empty() { Ok((value, self.warnings)) } else { Err(self.into_errors()) }
     }
 
-    /// Returns an error for each reference to an unset variable, instead of the errors that its empty value has caused.
+    /// Returns an error for each reference to an unset variable, instead of the errors that its
+    /// empty value has caused.
     pub fn into_unset_variable_errors(self) -> ComposeErrors {
         let mut errors = Vec::new();
         for (position, names) in &self.unset_variables {
@@ -158,7 +162,8 @@ impl Report {
             Some((position.file.clone(), position.line, position.column))
         });
 
-        // Networks, secrets and configs are parsed once per referencing service, which duplicates errors.
+        // Networks, secrets and configs are parsed once per referencing service, which duplicates
+        // errors.
         let mut seen = HashSet::new();
         self.errors.retain(|diagnostic| seen.insert(diagnostic.clone()));
         ComposeErrors(self.errors)

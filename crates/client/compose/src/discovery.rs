@@ -1,4 +1,5 @@
-//! Determines the top-level files, the project directory and the variables from the options, as Docker Compose does.
+//! Determines the top-level files, the project directory and the variables from the options, as
+//! Docker Compose does.
 
 use std::path::{Path, PathBuf};
 

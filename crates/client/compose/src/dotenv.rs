@@ -1,7 +1,7 @@
-//! Parser for the `.env` file next to a Compose file, compatible with `docker compose`: `KEY=value`, `export KEY=value`,
-//! quotes, comments, `$NAME` and `${NAME}` outside single quotes, and `$$` for a literal dollar sign. Unlike `docker
-//! compose`, a reference to an unset variable is preserved with a warning instead of being removed, because it may be
-//! part of a password.
+//! Parser for the `.env` file next to a Compose file, compatible with `docker compose`:
+//! `KEY=value`, `export KEY=value`, quotes, comments, `$NAME` and `${NAME}` outside single quotes,
+//! and `$$` for a literal dollar sign. Unlike `docker compose`, a reference to an unset variable is
+//! preserved with a warning instead of being removed, because it may be part of a password.
 //!
 //! This module performs no I/O; `files` reads the file.
 
@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use crate::interpolate::{self, Interpolated};
 
-/// Maximum total size of all values, in bytes. Without a limit, every line could double the size of a value.
+/// Maximum total size of all values, in bytes. Without a limit, every line could double the size of
+/// a value.
 const MAX_TOTAL_SIZE: usize = 16 << 20;
 
 /// A syntax error. Never includes a value, because env files contain passwords.
@@ -27,7 +28,8 @@ pub struct DotenvError {
 pub struct Dotenv {
     /// Entries in file order. The value is `None` for a key without `=`.
     pub entries: Vec<(String, Option<String>)>,
-    /// Line numbers and warnings for unexpanded dollar signs that may be intended as variable references.
+    /// Line numbers and warnings for unexpanded dollar signs that may be intended as variable
+    /// references.
     pub warnings: Vec<(usize, String)>,
 }
 
@@ -131,7 +133,8 @@ impl<'a> Parser<'a> {
         Ok(out)
     }
 
-    /// Expands the placeholder at the start of `text`. Returns the value and the placeholder length.
+    /// Expands the placeholder at the start of `text`. Returns the value and the placeholder
+    /// length.
     fn expand_placeholder(
         &mut self,
         text: &str,
@@ -170,7 +173,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Expands a placeholder without braces. Warnings omit the name because it may be part of a password.
+    /// Expands a placeholder without braces. Warnings omit the name because it may be part of a
+    /// password.
     fn expand_unbraced(
         &mut self,
         text: &str,
@@ -285,8 +289,8 @@ enum Escapes {
     Disabled,
 }
 
-/// Decodes the escape sequence for the input following a backslash. Returns the decoded string and the sequence length,
-/// including the backslash.
+/// Decodes the escape sequence for the input following a backslash. Returns the decoded string and
+/// the sequence length, including the backslash.
 fn unescape(after: &str) -> (String, usize) {
     let Some(next) = after.chars().next() else { return ("\\".into(), 1) };
     let replacement = match next {

@@ -1,8 +1,8 @@
-//! Env file parser compatible with `docker stack deploy` and `service create --env-file`. The value is the verbatim text
-//! after the first `=`, including dollar signs, quotes, whitespace and `#`.
+//! Env file parser compatible with `docker stack deploy` and `service create --env-file`. The value
+//! is the verbatim text after the first `=`, including dollar signs, quotes, whitespace and `#`.
 //!
-//! This module performs no I/O; `files` reads the files. Errors and warnings never include values, because env files
-//! contain passwords.
+//! This module performs no I/O; `files` reads the files. Errors and warnings never include values,
+//! because env files contain passwords.
 
 /// An invalid line in an env file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +23,8 @@ pub struct EnvFile {
     pub warnings: Vec<String>,
 }
 
-/// Parses an env file. A name without a value is resolved with `lookup`, the caller's environment, and is skipped if unset.
+/// Parses an env file. A name without a value is resolved with `lookup`, the caller's environment,
+/// and is skipped if unset.
 pub fn parse(text: &str, lookup: impl Fn(&str) -> Option<String>) -> Result<EnvFile, EnvFileError> {
     let mut file = EnvFile::default();
     // Some Windows editors start a file with a byte order mark.

@@ -9,7 +9,8 @@ use crate::access::FileAccess;
 use crate::diagnostic::{Diagnostic, Position, Report};
 use crate::{dotenv, path};
 
-/// Maximum size of a Compose or env file, in bytes; about 100 times the size of the largest real files.
+/// Maximum size of a Compose or env file, in bytes; about 100 times the size of the largest real
+/// files.
 const MAX_TEXT_SIZE: usize = 4 << 20;
 
 /// Variables by name.
@@ -33,11 +34,13 @@ pub enum BindSourceError {
 /// Resolves the relative paths and variables of a merged document.
 pub struct LoadContext {
     pub access: Arc<dyn FileAccess>,
-    /// The project directory. It is absolute on the host, and otherwise relative to the root of `access`.
+    /// The project directory. It is absolute on the host, and otherwise relative to the root of
+    /// `access`.
     pub base_dir: PathBuf,
     /// Variables from `.env`, overridden by those of the caller.
     pub env: Variables,
-    /// Variables of included projects that provide the data of a secret or config, by the position of the variable's name.
+    /// Variables of included projects that provide the data of a secret or config, by the position
+    /// of the variable's name.
     pub included_variables: HashMap<Position, String>,
 }
 
@@ -63,7 +66,8 @@ impl LoadContext {
         self.env.get(name).or_else(|| self.included_variables.get(position))
     }
 
-    /// Resolves a path against the project directory. On the host, `~` is the user's home directory.
+    /// Resolves a path against the project directory. On the host, `~` is the user's home
+    /// directory.
     pub fn resolve_path(&self, text: &str) -> PathBuf {
         match Path::new(text).strip_prefix("~") {
             Ok(rest) if self.access.is_host() => {
@@ -106,7 +110,8 @@ pub fn read_text(access: &dyn FileAccess, path: &Path) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|_| io::Error::other("file is not valid UTF-8"))
 }
 
-/// Returns whether `error` means that there is no `.env` file. A directory with that name is often a Python environment.
+/// Returns whether `error` means that there is no `.env` file. A directory with that name is often
+/// a Python environment.
 pub fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory)
 }

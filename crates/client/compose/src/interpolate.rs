@@ -1,13 +1,14 @@
-//! Variable interpolation: `$VAR`, `${VAR}`, `${VAR:-default}` and related forms as in `docker stack deploy`, plus the
-//! nested defaults and `:+` of `docker compose`. Only `${…}` is expanded inside a default, so `${AUTH:-me:$2y$05$x}`
-//! needs no escaping. The caller provides the environment.
+//! Variable interpolation: `$VAR`, `${VAR}`, `${VAR:-default}` and related forms as in
+//! `docker stack deploy`, plus the nested defaults and `:+` of `docker compose`. Only `${…}` is
+//! expanded inside a default, so `${AUTH:-me:$2y$05$x}` needs no escaping. The caller provides the
+//! environment.
 
 use std::collections::BTreeMap;
 
 /// Maximum nesting depth of defaults.
 const MAX_DEPTH: usize = 16;
-/// Maximum size of an interpolated string in bytes, equal to the file size limit. Without a limit, referencing a large
-/// variable many times could exhaust memory.
+/// Maximum size of an interpolated string in bytes, equal to the file size limit. Without a limit,
+/// referencing a large variable many times could exhaust memory.
 const MAX_LENGTH: usize = 4 << 20;
 /// Maximum number of characters of an invalid placeholder to include in an error.
 const MAX_EXCERPT_CHARS: usize = 40;
@@ -21,7 +22,8 @@ pub struct Interpolated {
     pub unset_variables: Vec<String>,
     /// Unbraced placeholders with a suffix that was parsed as a default, such as `$TAG-x`.
     pub unbraced_defaults: Vec<String>,
-    /// Sequences left unexpanded only because they are inside a default: `$$`, and `$NAME` for a defined variable.
+    /// Sequences left unexpanded only because they are inside a default: `$$`, and `$NAME` for a
+    /// defined variable.
     pub unexpanded: Vec<String>,
 }
 
@@ -46,8 +48,8 @@ pub enum InterpolateError {
 
 /// Substitutes the variables in `template` with values from `env`.
 ///
-/// As in `docker stack deploy`, if an unbraced name is followed by a default operator, the input up to the next `}` is
-/// parsed as its default.
+/// As in `docker stack deploy`, if an unbraced name is followed by a default operator, the input up
+/// to the next `}` is parsed as its default.
 pub fn interpolate(
     template: &str,
     env: &BTreeMap<String, String>,
@@ -110,7 +112,8 @@ impl Interpolator<'_> {
 
     /// Expands a default value, in which only braced placeholders are substituted.
     fn expand_default(&mut self, text: &str, depth: usize) -> Result<String, InterpolateError> {
-        // A default that is only the name of a defined variable is a reference, as in Compose, and not a password.
+        // A default that is only the name of a defined variable is a reference, as in Compose, and
+        // not a password.
         if let Some(value) = text.strip_prefix('$').and_then(|name| self.env.get(name)) {
             return Ok(value.clone());
         }
@@ -141,8 +144,8 @@ impl Interpolator<'_> {
         Ok(out)
     }
 
-    /// Returns the length of the literal sequence following a dollar sign in a default. Records the sequence if it would
-    /// have been expanded outside a default.
+    /// Returns the length of the literal sequence following a dollar sign in a default. Records the
+    /// sequence if it would have been expanded outside a default.
     fn scan_literal(&mut self, after_dollar: &str) -> usize {
         let name = &after_dollar[..name_length(after_dollar)];
         if after_dollar.starts_with('$') {
@@ -155,8 +158,8 @@ impl Interpolator<'_> {
         name.len()
     }
 
-    /// Returns the length of an unbraced placeholder, excluding the dollar sign. Records the placeholder if its suffix
-    /// is parsed as a default.
+    /// Returns the length of an unbraced placeholder, excluding the dollar sign. Records the
+    /// placeholder if its suffix is parsed as a default.
     fn scan_unbraced(&mut self, after_dollar: &str) -> usize {
         let name_len = name_length(after_dollar);
         let tail = &after_dollar[name_len..];
@@ -236,8 +239,8 @@ fn check_length(text: &str) -> Result<(), InterpolateError> {
 /// Error for placeholders nested deeper than `MAX_DEPTH`.
 struct TooDeep;
 
-/// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth limit prevents
-/// quadratic scanning of input that contains many unclosed placeholders.
+/// Returns the offset of the `}` that closes a placeholder, skipping nested placeholders. The depth
+/// limit prevents quadratic scanning of input that contains many unclosed placeholders.
 fn find_closing_brace(text: &str) -> Result<Option<usize>, TooDeep> {
     let mut nesting_depth = 0_usize;
     let mut bytes = text.bytes().enumerate().peekable();

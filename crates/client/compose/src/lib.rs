@@ -1,9 +1,9 @@
 //! Converts YAML files in the Compose specification format to the specs of a stack.
 //!
 //! This is the only crate that handles YAML. Apart from reading files through the caller's
-//! [`FileAccess`], it performs no I/O and does not contact the cluster: the caller sends the result to the
-//! managers. Every key in the specification is either supported or rejected with its name, file and line; see the table
-//! in `docs/compose.md`.
+//! [`FileAccess`], it performs no I/O and does not contact the cluster: the caller sends the result
+//! to the managers. Every key in the specification is either supported or rejected with its name,
+//! file and line; see the table in `docs/compose.md`.
 //!
 //! ```text
 //! text ─yaml─▶ documents ─variables─▶ interpolated ─normalize─▶ long syntax ─include, extends, merge─▶ merged tree
@@ -55,7 +55,8 @@ use diagnostic::Report;
 use node::{Entry, Node};
 use project::Project;
 
-/// Reads and merges the Compose files that `options` select, and converts them to the specs of a stack.
+/// Reads and merges the Compose files that `options` select, and converts them to the specs of a
+/// stack.
 pub fn load(options: &LoadOptions) -> Result<Stack, ComposeErrors> {
     let mut report = Report::default();
     let Project { root, context, name, sources, profiles } =
@@ -96,11 +97,12 @@ pub fn to_yaml(value: &serde_json::Value) -> String {
     render::render(&render::from_json(value))
 }
 
-/// Reads and merges the Compose files that `options` select, and renders them as one canonical document, for `stack config`.
+/// Reads and merges the Compose files that `options` select, and renders them as one canonical
+/// document, for `stack config`.
 ///
-/// If `interpolate` is false, variables and any short syntax containing them are left unchanged. Secrets, configs and the env
-/// files of services are not read. The output can be deployed from any directory: paths are absolute and remaining dollar signs
-/// are escaped.
+/// If `interpolate` is false, variables and any short syntax containing them are left unchanged.
+/// Secrets, configs and the env files of services are not read. The output can be deployed from any
+/// directory: paths are absolute and remaining dollar signs are escaped.
 pub fn render(options: &LoadOptions, interpolate: bool) -> Result<Rendered, ComposeErrors> {
     let mut report = Report::default();
     let Project { mut root, context, name, profiles, .. } =

@@ -1,8 +1,8 @@
 //! Reads Compose files and merges them into one tree.
 //!
-//! Each YAML document is interpolated and normalized, and its relative paths are rebased onto the project directory. It then
-//! receives the objects of its `include` entries, its services are merged with those they extend, and it is merged into the
-//! preceding documents.
+//! Each YAML document is interpolated and normalized, and its relative paths are rebased onto the
+//! project directory. It then receives the objects of its `include` entries, its services are
+//! merged with those they extend, and it is merged into the preceding documents.
 
 mod extends;
 mod include;
@@ -23,7 +23,8 @@ use crate::{check, discovery, merge, path, resolve_paths, variables, yaml};
 
 /// Maximum number of YAML documents and included env files. A file counts each time it is included.
 const MAX_DOCUMENTS: usize = 1000;
-/// Maximum estimated memory use of all documents and of the copies that `extends` creates, in bytes.
+/// Maximum estimated memory use of all documents and of the copies that `extends` creates, in
+/// bytes.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// Maximum length of a chain of `include` or `extends` references.
 const MAX_DEPTH: usize = 32;
@@ -100,7 +101,8 @@ pub fn read_top_level(
     if errors.is_empty() { Ok((files, state)) } else { Err(ComposeErrors(errors)) }
 }
 
-/// Merges the top-level `files` and everything they reference. Errors that do not prevent merging are recorded in `report`.
+/// Merges the top-level `files` and everything they reference. Errors that do not prevent merging
+/// are recorded in `report`.
 pub fn merge_files(
     files: Vec<ParsedFile>,
     settings: Settings<'_>,

@@ -1,8 +1,10 @@
-//! Merges an overriding value into a base value, for override files, `include` and `extends`. Both must be in long syntax.
+//! Merges an overriding value into a base value, for override files, `include` and `extends`. Both
+//! must be in long syntax.
 //!
-//! By default, scalars are overridden, maps are merged and lists are appended. Some keys are replaced entirely, and some
-//! lists are merged by a unique key. The result keeps the `!reset` and `!override` tags of the overriding value, because a
-//! service that was merged with its base may still be merged into an earlier file.
+//! By default, scalars are overridden, maps are merged and lists are appended. Some keys are
+//! replaced entirely, and some lists are merged by a unique key. The result keeps the `!reset` and
+//! `!override` tags of the overriding value, because a service that was merged with its base may
+//! still be merged into an earlier file.
 
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
@@ -22,7 +24,8 @@ const REPLACED_KEYS: [&str; 7] = [
     "services.*.x-http",
 ];
 
-/// Maps that can also be written as `KEY=value` lists. A null value overrides the base value instead of leaving it unchanged.
+/// Maps that can also be written as `KEY=value` lists. A null value overrides the base value
+/// instead of leaving it unchanged.
 const NULLABLE_MAPS: [&str; 9] = [
     "networks.*.labels",
     "services.*.annotations",
@@ -60,7 +63,8 @@ pub fn merge_document(merged: &mut Option<Node>, document: Node) -> &mut Node {
     base
 }
 
-/// Merges two values whose location matches the schema pattern `pattern`, such as `services.*.ports`.
+/// Merges two values whose location matches the schema pattern `pattern`, such as
+/// `services.*.ports`.
 pub fn merge(base: &mut Node, overriding: Node, pattern: &str) {
     // The options of one logging driver are meaningless to another, so they are not merged.
     if overriding.merge_mode != MergeMode::Merge
@@ -128,7 +132,8 @@ fn merge_list(items: &mut Vec<Node>, incoming: Vec<Node>, pattern: &str) {
     }
 }
 
-/// The overriding list selects the subnets. Each inherits the settings of the same subnet in `base`.
+/// The overriding list selects the subnets. Each inherits the settings of the same subnet in
+/// `base`.
 fn merge_subnets(base: Vec<Node>, incoming: Vec<Node>) -> Vec<Node> {
     let mut base: HashMap<_, _> = base.into_iter().map(|pool| (subnet(&pool), pool)).collect();
 
@@ -149,8 +154,8 @@ fn subnet(pool: &Node) -> Option<String> {
     pool.get("subnet")?.scalar().map(str::to_owned)
 }
 
-/// Removes exact repetitions from the lists below `node` that are merged by a unique key. Conflicting items in one file remain,
-/// and are rejected during conversion.
+/// Removes exact repetitions from the lists below `node` that are merged by a unique key.
+/// Conflicting items in one file remain, and are rejected during conversion.
 pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
     match &mut node.value {
         Value::Map(entries) if schema::has_children(pattern) => {
@@ -175,7 +180,8 @@ pub fn remove_repeated_items(node: &mut Node, pattern: &str) {
     }
 }
 
-/// Returns the key that identifies a list item for merging, or `None` if the item is always appended.
+/// Returns the key that identifies a list item for merging, or `None` if the item is always
+/// appended.
 fn item_identity(node: &Node, pattern: &str) -> Option<String> {
     let key = pattern.strip_prefix("services.*.")?;
     match node.scalar() {

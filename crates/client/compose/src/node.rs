@@ -38,7 +38,8 @@ pub enum Value {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Scalar {
     pub text: String,
-    /// Whether the scalar is quoted, a block scalar or tagged as a string. If so, `0440` is a string, not a number.
+    /// Whether the scalar is quoted, a block scalar or tagged as a string. If so, `0440` is a
+    /// string, not a number.
     pub quoted: bool,
 }
 
@@ -139,7 +140,8 @@ impl Node {
         NODE_OVERHEAD_BYTES + content_bytes
     }
 
-    /// Discards the values that are tagged `!reset`, which are only placeholders. Map entries keep their key and tag.
+    /// Discards the values that are tagged `!reset`, which are only placeholders. Map entries keep
+    /// their key and tag.
     pub fn clear_reset_values(&mut self) {
         match &mut self.value {
             Value::Map(entries) => {

@@ -1,5 +1,6 @@
-//! Normalizes short syntax to long syntax so that merging and conversion handle a single form: `KEY=value` lists, port
-//! strings and volume strings become maps, and command strings become lists.
+//! Normalizes short syntax to long syntax so that merging and conversion handle a single form:
+//! `KEY=value` lists, port strings and volume strings become maps, and command strings become
+//! lists.
 //!
 //! If interpolation is disabled, short syntax that contains a variable is left unchanged.
 
@@ -221,8 +222,8 @@ fn split_command(
     let args =
         shlex::split(text).ok_or_else(|| view.error(format!("\"{text}\": unterminated quote")))?;
 
-    // `shlex` silently drops shell comments. To detect one, split the string again with every `#` replaced and check
-    // whether that yields more arguments.
+    // `shlex` silently drops shell comments. To detect one, split the string again with every `#`
+    // replaced and check whether that yields more arguments.
     if shlex::split(&text.replace('#', "_"))
         .is_some_and(|uncommented| uncommented.len() > args.len())
     {

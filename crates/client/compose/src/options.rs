@@ -9,23 +9,29 @@ use swarm_api::ComposeFile;
 use crate::access::{FileAccess, MemoryFiles};
 use crate::stack::Source;
 
-/// Selects the Compose files of a stack and determines what they can read. Does not implement `Debug`, because variables can be
-/// secrets.
+/// Selects the Compose files of a stack and determines what they can read. Does not implement
+/// `Debug`, because variables can be secrets.
 #[derive(Clone)]
 pub struct LoadOptions {
-    /// The files that can be read. The paths in the other fields are relative to its working directory.
+    /// The files that can be read. The paths in the other fields are relative to its working
+    /// directory.
     pub access: Arc<dyn FileAccess>,
-    /// Stack name. The default is `COMPOSE_PROJECT_NAME`, the top-level `name`, or the name of the project directory.
+    /// Stack name. The default is `COMPOSE_PROJECT_NAME`, the top-level `name`, or the name of the
+    /// project directory.
     pub name: Option<String>,
-    /// Files to merge, in order. The default is `COMPOSE_FILE`, or the file with a default name and its override file.
+    /// Files to merge, in order. The default is `COMPOSE_FILE`, or the file with a default name and
+    /// its override file.
     pub files: Vec<Source>,
     /// Profiles to enable, where `*` enables all. The default is `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
-    /// Variables that take precedence over `env_files`. The loader never reads the process environment itself.
+    /// Variables that take precedence over `env_files`. The loader never reads the process
+    /// environment itself.
     pub variables: BTreeMap<String, String>,
-    /// Files that define variables; later files take precedence. The default is `.env` in the project directory.
+    /// Files that define variables; later files take precedence. The default is `.env` in the
+    /// project directory.
     pub env_files: Vec<PathBuf>,
-    /// Base of relative paths, and the directory that is searched for default files. The default is that of the first file.
+    /// Base of relative paths, and the directory that is searched for default files. The default is
+    /// that of the first file.
     pub project_directory: Option<PathBuf>,
 }
 
@@ -43,7 +49,8 @@ impl LoadOptions {
         }
     }
 
-    /// Creates options that load `sources`, such as those of a revision, and cannot read anything else.
+    /// Creates options that load `sources`, such as those of a revision, and cannot read anything
+    /// else.
     pub fn from_sources(sources: &[ComposeFile]) -> Self {
         let contents = sources.iter().map(|file| (file.name.as_str(), file.text.as_str()));
         let top_level = sources.iter().filter(|file| !file.referenced);

@@ -2,7 +2,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
-/// Resolves `.` and `..`. A relative path keeps the `..` components that leave its starting directory.
+/// Resolves `.` and `..`. A relative path keeps the `..` components that leave its starting
+/// directory.
 pub fn clean(path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for component in path.components() {
@@ -28,7 +29,8 @@ pub fn parent(path: &Path) -> PathBuf {
     path.parent().map(Path::to_owned).unwrap_or_default()
 }
 
-/// Returns the path that leads from `dir` to `path`. Both must be clean and start from the same directory.
+/// Returns the path that leads from `dir` to `path`. Both must be clean and start from the same
+/// directory.
 pub fn relative(dir: &Path, path: &Path) -> PathBuf {
     let common = dir.iter().zip(path).take_while(|(a, b)| a == b).count();
     let parents = dir.iter().skip(common).map(|_| Component::ParentDir.as_os_str());

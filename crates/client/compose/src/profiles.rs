@@ -1,4 +1,5 @@
-//! Removes the services whose profiles are not enabled, together with the objects that only those services use.
+//! Removes the services whose profiles are not enabled, together with the objects that only those
+//! services use.
 
 use std::collections::{BTreeSet, HashSet};
 

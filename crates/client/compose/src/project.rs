@@ -26,7 +26,8 @@ pub struct Project {
 }
 
 impl Project {
-    /// Reads and merges the files. Fails if that is impossible; other errors are recorded in `report`.
+    /// Reads and merges the files. Fails if that is impossible; other errors are recorded in
+    /// `report`.
     pub fn read(
         options: &LoadOptions,
         interpolate: bool,
@@ -108,7 +109,8 @@ fn directory_name(context: &LoadContext) -> Result<String, Diagnostic> {
     })
 }
 
-/// Applies the rules of Docker Compose, so that volumes and networks have the same names with both tools.
+/// Applies the rules of Docker Compose, so that volumes and networks have the same names with both
+/// tools.
 fn normalize(name: &str) -> String {
     let mut name = name.to_lowercase();
     name.retain(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-');

@@ -39,7 +39,8 @@ pub fn from_json(json: &Json) -> Node {
     }
 }
 
-/// Converts a tree to JSON. Only unquoted scalars that JSON spells the same way become numbers and booleans.
+/// Converts a tree to JSON. Only unquoted scalars that JSON spells the same way become numbers and
+/// booleans.
 pub fn to_json(node: &Node) -> Json {
     match &node.value {
         Value::Null => Json::Null,
@@ -152,7 +153,8 @@ fn format_scalar(scalar: &Scalar) -> String {
         return text.clone();
     }
 
-    // A JSON string is a valid double-quoted YAML string, except for characters that YAML would fold.
+    // A JSON string is a valid double-quoted YAML string, except for characters that YAML would
+    // fold.
     let quoted = serde_json::Value::String(text.clone()).to_string();
     let mut escaped = String::with_capacity(quoted.len());
     for c in quoted.chars() {

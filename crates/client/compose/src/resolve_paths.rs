@@ -1,5 +1,6 @@
-//! Rewrites the paths of a normalized document: relative to the project directory when it is loaded from another directory, and
-//! absolute when it is rendered. Rendering also inlines variables that may only be defined in `.env`.
+//! Rewrites the paths of a normalized document: relative to the project directory when it is loaded
+//! from another directory, and absolute when it is rendered. Rendering also inlines variables that
+//! may only be defined in `.env`.
 
 use std::path::Path;
 
@@ -53,7 +54,8 @@ fn visit_paths(root: &mut Node, mut visit: impl FnMut(&mut String)) {
     }
 }
 
-/// Returns the directory of a volume that the `local` driver bind-mounts, unless it starts with a template.
+/// Returns the directory of a volume that the `local` driver bind-mounts, unless it starts with a
+/// template.
 fn bind_device(volume: &mut Node) -> Option<&mut Node> {
     let is_bind = volume.get("driver")?.scalar() == Some("local")
         && volume.get("driver_opts")?.get("o")?.scalar() == Some("bind");
@@ -71,8 +73,9 @@ pub fn count(root: &mut Node) -> usize {
     count
 }
 
-/// Converts paths that are relative to `dir` to paths that are relative to the project directory, as `dir` is. If `interpolated`
-/// is set, variables have already been substituted, so any remaining dollar signs are literal characters.
+/// Converts paths that are relative to `dir` to paths that are relative to the project directory,
+/// as `dir` is. If `interpolated` is set, variables have already been substituted, so any remaining
+/// dollar signs are literal characters.
 pub fn rebase(root: &mut Node, dir: &Path, interpolated: bool) {
     if dir.as_os_str().is_empty() {
         return;
@@ -91,7 +94,8 @@ fn to_text(path: &Path) -> String {
     if path.as_os_str().is_empty() { ".".to_owned() } else { path.display().to_string() }
 }
 
-/// Prepends `dir` to a path with variables. A path that starts with `$` is left unchanged because its value is not known yet.
+/// Prepends `dir` to a path with variables. A path that starts with `$` is left unchanged because
+/// its value is not known yet.
 fn prepend_dir(text: &mut String, dir: &Path) {
     if !text.starts_with(['/', '$', '~']) {
         // The path is interpolated later, so a dollar sign in the directory must be escaped.
@@ -115,7 +119,8 @@ pub fn set_default_contexts(root: &mut Node, dir: &Path) -> usize {
     added_bytes
 }
 
-/// Makes the directories of bind-mounted volumes absolute, because the node would resolve them against another directory.
+/// Makes the directories of bind-mounted volumes absolute, because the node would resolve them
+/// against another directory.
 pub fn resolve_bind_devices(
     root: &mut Node,
     context: &LoadContext,
@@ -170,8 +175,9 @@ pub fn resolve(root: &mut Node, context: &LoadContext, interpolated: bool) {
     }
 }
 
-/// Warns about secrets and configs that read a variable defined only in `.env`. Their data is never rendered, so it
-/// would be missing when deploying from another directory. `env` is the process environment.
+/// Warns about secrets and configs that read a variable defined only in `.env`. Their data is never
+/// rendered, so it would be missing when deploying from another directory. `env` is the process
+/// environment.
 pub fn warn_dotenv_only(root: &Node, context: &LoadContext, env: &Variables, report: &mut Report) {
     for section in ["secrets", "configs"] {
         for (_, object) in report.map_entries(&View::new(root, ""), section) {
@@ -207,7 +213,8 @@ fn resolve_seccomp_path(option: &mut Node, make_absolute: impl Fn(&mut String)) 
     }
 }
 
-/// Returns the environment variables and build arguments of `service` that take their value from the local environment.
+/// Returns the environment variables and build arguments of `service` that take their value from
+/// the local environment.
 pub fn inherited_variables(service: &mut Node) -> impl Iterator<Item = &mut Entry> {
     let maps = service.entries_mut().iter_mut().filter_map(|entry| match entry.key.as_str() {
         "environment" => Some(entry.node.entries_mut()),

@@ -1,7 +1,8 @@
 //! The keys of the Compose specification and their support status.
 //!
-//! This table drives key validation and generates `docs/compose.md`. A test verifies that every supported key affects
-//! the converted specs. In a path, `*` matches a user-defined name and `[]` matches list items.
+//! This table drives key validation and generates `docs/compose.md`. A test verifies that every
+//! supported key affects the converted specs. In a path, `*` matches a user-defined name and `[]`
+//! matches list items.
 
 mod deploy;
 mod document;
@@ -197,7 +198,8 @@ pub(crate) fn find(pattern: &str) -> Option<&'static Key> {
     KEYS_BY_PATH.get(pattern).copied()
 }
 
-/// Returns whether the schema defines keys below `pattern`. If not, any child keys are user-defined.
+/// Returns whether the schema defines keys below `pattern`. If not, any child keys are
+/// user-defined.
 pub(crate) fn has_children(pattern: &str) -> bool {
     if pattern.is_empty() {
         return true;

@@ -22,7 +22,8 @@ pub use swarm_api::stack::NAMESPACE_LABEL;
 pub enum Source {
     /// A file that is read through the [`FileAccess`](crate::FileAccess) of the options.
     File(PathBuf),
-    /// Contents read from standard input. Relative paths are resolved against the working directory.
+    /// Contents read from standard input. Relative paths are resolved against the working
+    /// directory.
     Stdin(String),
 }
 
@@ -43,14 +44,16 @@ pub struct Stack {
     pub positions: BTreeMap<String, Position>,
     /// Warnings, one line each.
     pub warnings: Vec<String>,
-    /// Every Compose file that was read, before interpolation: the top-level files in order, and then those they reference.
+    /// Every Compose file that was read, before interpolation: the top-level files in order, and
+    /// then those they reference.
     pub sources: Vec<ComposeFile>,
     /// The enabled profiles, sorted.
     pub profiles: Vec<String>,
 }
 
 impl Stack {
-    /// Creates a diagnostic for the object at `path`, such as `services.web`, including its position if available.
+    /// Creates a diagnostic for the object at `path`, such as `services.web`, including its
+    /// position if available.
     pub fn diagnostic(&self, path: String, message: String) -> Diagnostic {
         Diagnostic { position: self.positions.get(&path).cloned(), path, message }
     }

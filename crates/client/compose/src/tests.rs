@@ -100,7 +100,8 @@ fn first_service_spec(stack: Stack) -> ServiceSpec {
     stack.services.into_iter().next().unwrap().spec
 }
 
-/// Builds a Compose file with a service `web` that contains the additional YAML `lines`, starting at line 4, column 5.
+/// Builds a Compose file with a service `web` that contains the additional YAML `lines`, starting
+/// at line 4, column 5.
 fn compose_file_with(lines: &str) -> String {
     let indented: String = lines.lines().map(|line| format!("    {line}\n")).collect();
     format!("services:\n  web:\n    image: i\n{indented}{TOP_LEVEL_SECTIONS}")

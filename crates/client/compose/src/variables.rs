@@ -1,5 +1,5 @@
-//! Interpolates variables in the values of a file. Map keys are never interpolated, and top-level `x-` sections are
-//! skipped entirely.
+//! Interpolates variables in the values of a file. Map keys are never interpolated, and top-level
+//! `x-` sections are skipped entirely.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,12 @@ use crate::interpolate::{InterpolateError, Interpolated, interpolate};
 use crate::node::{Node, Value};
 use crate::view::{error_at, join_path};
 
-/// Maximum total size of interpolated values, in bytes. Without a limit, referencing a large variable many times could
-/// exhaust memory.
+/// Maximum total size of interpolated values, in bytes. Without a limit, referencing a large
+/// variable many times could exhaust memory.
 const MAX_TOTAL_SIZE: usize = 32 << 20;
 
-/// Interpolates every value under `node` and returns whether all succeeded. Failed values are reported and set to null.
+/// Interpolates every value under `node` and returns whether all succeeded. Failed values are
+/// reported and set to null.
 #[must_use]
 pub fn interpolate_tree(
     node: &mut Node,
@@ -23,7 +24,8 @@ pub fn interpolate_tree(
     TreeInterpolator { env, report, remaining_bytes: Some(MAX_TOTAL_SIZE) }.visit(node, path)
 }
 
-/// Like [`interpolate_tree`], but only for the `include` and `extends` keys of a document, which are needed to merge it.
+/// Like [`interpolate_tree`], but only for the `include` and `extends` keys of a document, which
+/// are needed to merge it.
 #[must_use]
 pub fn interpolate_references(
     document: &mut Node,
@@ -45,7 +47,8 @@ pub fn interpolate_references(
 struct TreeInterpolator<'a> {
     env: &'a BTreeMap<String, String>,
     report: &'a mut Report,
-    /// Remaining size budget in bytes. `None` once exceeded, after which remaining values are skipped.
+    /// Remaining size budget in bytes. `None` once exceeded, after which remaining values are
+    /// skipped.
     remaining_bytes: Option<usize>,
 }
 

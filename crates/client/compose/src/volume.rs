@@ -102,7 +102,8 @@ fn is_drive_letter(text: &str) -> bool {
     chars.next().is_some_and(char::is_alphabetic) && chars.next().is_none()
 }
 
-/// Returns whether `source` is a host path. Windows paths are recognized here and rejected during conversion.
+/// Returns whether `source` is a host path. Windows paths are recognized here and rejected during
+/// conversion.
 fn is_path(source: &str) -> bool {
     let has_drive_letter =
         source.split_once(':').is_some_and(|(prefix, _)| is_drive_letter(prefix));

@@ -1,5 +1,5 @@
-//! Parses YAML into a tree, independently of the Compose schema. Expands aliases and applies merge keys (`<<`). Rejects
-//! duplicate keys and application-specific tags.
+//! Parses YAML into a tree, independently of the Compose schema. Expands aliases and applies merge
+//! keys (`<<`). Rejects duplicate keys and application-specific tags.
 
 mod indentation;
 
@@ -18,7 +18,8 @@ const MAX_VALUES: usize = 100_000;
 /// Maximum estimated memory use of a document after alias expansion, in bytes.
 const MAX_MEMORY_BYTES: usize = 32 << 20;
 
-/// Parses the documents of a file and skips the empty ones. If none remains, the result is one empty map.
+/// Parses the documents of a file and skips the empty ones. If none remains, the result is one
+/// empty map.
 pub fn parse_documents(file: &Arc<str>, text: &str) -> Result<Vec<Node>, Diagnostic> {
     let mut builder = Builder { file: file.clone(), ..Builder::default() };
     // Strip the byte order mark.
@@ -170,13 +171,14 @@ impl Builder {
         }
 
         let OpenCollection { node, memory_bytes, depth, anchor_id, .. } = open;
-        // Subtract the size of the children: they were counted when they were parsed, and `finish_node` counts the whole
-        // collection again.
+        // Subtract the size of the children: they were counted when they were parsed, and
+        // `finish_node` counts the whole collection again.
         self.memory_bytes -= memory_bytes - NODE_OVERHEAD_BYTES;
         self.finish_node(ParsedNode { node, memory_bytes, depth, is_merge_key: false }, anchor_id)
     }
 
-    /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection or to the documents.
+    /// Registers a completed node under its anchor, if any, and adds it to the enclosing collection
+    /// or to the documents.
     fn finish_node(&mut self, parsed: ParsedNode, anchor_id: usize) -> Result<(), Diagnostic> {
         let position = parsed.node.position.clone();
 

@@ -49,7 +49,8 @@ pub struct Membership {
 }
 
 impl Facts {
-    /// Parses `KEY=VALUE` lines that were received at `now`. The last value of a key takes precedence.
+    /// Parses `KEY=VALUE` lines that were received at `now`. The last value of a key takes
+    /// precedence.
     pub(crate) fn parse(text: &str, now: SystemTime) -> Result<Self> {
         let properties = Properties(text.lines().filter_map(|line| line.split_once('=')).collect());
 

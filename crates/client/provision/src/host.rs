@@ -15,7 +15,8 @@ use crate::session::{Marker, Response, Session};
 
 /// Size of a chunk of the package. The script applies its idle timeout to each chunk.
 const CHUNK_SIZE: u64 = 4 << 20;
-/// Seconds to wait for another installation. Covers the idle timeout of an abandoned script and its cleanup.
+/// Seconds to wait for another installation. Covers the idle timeout of an abandoned script and its
+/// cleanup.
 const LOCK_TIMEOUT: &str = "300";
 
 /// Progress on a host.
@@ -83,7 +84,8 @@ impl Host {
         Self { destination, needs_password, session, has_changes: false }
     }
 
-    /// Calls a function of the script and returns its output. `action` completes the message "failed to".
+    /// Calls a function of the script and returns its output. `action` completes the message
+    /// "failed to".
     async fn call(&mut self, action: &'static str, words: &[&str]) -> Result<String> {
         let response = self.request(words).await?;
         self.check_response(action, response).await
@@ -136,7 +138,8 @@ impl Host {
         Ok(())
     }
 
-    /// Runs the preflight checks, installs a package unless swarmd is already installed, and starts the daemon.
+    /// Runs the preflight checks, installs a package unless swarmd is already installed, and starts
+    /// the daemon.
     pub async fn install(
         &mut self,
         facts: &Facts,

@@ -1,4 +1,5 @@
-//! Finds the available packages and selects one for a host, by the architecture and format in its file name.
+//! Finds the available packages and selects one for a host, by the architecture and format in its
+//! file name.
 
 mod file;
 mod installation;
@@ -25,7 +26,8 @@ pub struct Packages {
 pub struct Package {
     source: Source,
     format: Format,
-    /// `None` if the file name does not include it. The installation then fails on a host with another architecture.
+    /// `None` if the file name does not include it. The installation then fails on a host with
+    /// another architecture.
     architecture: Option<&'static str>,
     file: OnceCell<PackageFile>,
 }
@@ -72,7 +74,8 @@ impl Packages {
         Self { candidates, origin: dir.display().to_string() }
     }
 
-    /// Returns the package for the host. The distribution's format takes precedence over an archive.
+    /// Returns the package for the host. The distribution's format takes precedence over an
+    /// archive.
     pub(crate) fn select(&self, facts: &Facts) -> Result<&Package, PackageError> {
         let architecture = facts.architecture.as_str();
         let origin = self.origin.clone();
@@ -154,7 +157,8 @@ fn list_directory(dir: &Path) -> Result<Vec<Package>, PackageError> {
     Ok(packages)
 }
 
-/// Returns whether `name` is a product name followed by a version, and not an archive of debug symbols.
+/// Returns whether `name` is a product name followed by a version, and not an archive of debug
+/// symbols.
 fn is_package_name(name: &str) -> bool {
     let rest = ["swarmd_", "swarmd-", "swarm-"].iter().find_map(|prefix| name.strip_prefix(prefix));
     rest.is_some_and(|rest| rest.starts_with(char::is_numeric) && !rest.contains("-debug"))

@@ -23,7 +23,8 @@ pub struct Ports {
     pub data_path: u16,
 }
 
-/// Returns the reasons that the host cannot become a node. `install_space` is the number of bytes that the package needs.
+/// Returns the reasons that the host cannot become a node. `install_space` is the number of bytes
+/// that the package needs.
 pub fn find_problems(facts: &Facts, ports: Ports, install_space: u64) -> Vec<String> {
     let mut problems = check_system(facts);
     problems.extend(check_ports(facts, ports));

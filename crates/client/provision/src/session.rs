@@ -1,4 +1,5 @@
-//! An `ssh` process with a shell at the remote end. The shell's output consists of text and marker lines.
+//! An `ssh` process with a shell at the remote end. The shell's output consists of text and marker
+//! lines.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -13,7 +14,8 @@ use tokio::time::timeout;
 
 use crate::error::{ProvisionError, Result};
 
-/// The first two options detect a dead connection. The others disable settings that are meant for interactive sessions.
+/// The first two options detect a dead connection. The others disable settings that are meant for
+/// interactive sessions.
 const SSH_OPTIONS: [&str; 5] = [
     "ServerAliveInterval=10",
     "ServerAliveCountMax=3",
@@ -21,7 +23,8 @@ const SSH_OPTIONS: [&str; 5] = [
     "ClearAllForwardings=yes",
     "ForwardAgent=no",
 ];
-/// Prefix of a marker. It can appear anywhere in a line, because login scripts and sudo may print text before it.
+/// Prefix of a marker. It can appear anywhere in a line, because login scripts and sudo may print
+/// text before it.
 const MARKER_PREFIX: &str = "@@swarmctl:";
 /// Timeout for a response. Longer than any timeout of the script.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -61,7 +64,8 @@ pub struct Session {
     ssh: Child,
     input: Option<ChildStdin>,
     output: BufReader<ChildStdout>,
-    /// Standard error of `ssh`. A file, because a shared connection can keep a pipe open after `ssh` exits.
+    /// Standard error of `ssh`. A file, because a shared connection can keep a pipe open after
+    /// `ssh` exits.
     diagnostics: File,
 }
 
@@ -135,7 +139,8 @@ impl Session {
         Response { marker, text: Vec::from(lines).join("\n") }
     }
 
-    /// Returns whether `ssh` exited because of a connection or login failure, as opposed to the remote command exiting.
+    /// Returns whether `ssh` exited because of a connection or login failure, as opposed to the
+    /// remote command exiting.
     pub async fn has_ssh_failed(&mut self) -> bool {
         match timeout(EXIT_TIMEOUT, self.ssh.wait()).await {
             Ok(Ok(status)) => status.code().is_none_or(|code| code == EXIT_SSH_FAILED),

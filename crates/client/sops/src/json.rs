@@ -5,7 +5,8 @@ use crate::error::{Error, syntax};
 use crate::value::Value;
 
 pub fn parse(text: &str) -> Result<Document, Error> {
-    // The scanner relies on valid syntax and on the depth limit of this parser, which does not report positions.
+    // The scanner relies on valid syntax and on the depth limit of this parser, which does not
+    // report positions.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
         return Err(syntax(error.line(), error.to_string()));
     }

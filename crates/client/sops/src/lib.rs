@@ -1,7 +1,8 @@
 //! Decrypts [SOPS](https://getsops.io) files that are encrypted to age keys.
 //!
-//! A parser for each format finds the values and their positions. After the values are decrypted and the MAC is verified,
-//! the plaintext replaces them in the original text, which preserves its layout and comments.
+//! A parser for each format finds the values and their positions. After the values are decrypted
+//! and the MAC is verified, the plaintext replaces them in the original text, which preserves its
+//! layout and comments.
 //!
 //! ```text
 //! json, yaml, lines ─▶ document ─▶ metadata ─▶ verify ─▶ output or extract
@@ -31,7 +32,8 @@ use metadata::Metadata;
 /// Selects the plaintext that [`decrypt`] returns.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options<'a> {
-    /// Name of the file. If it ends with `.json`, a document with only a `data` key is not treated as a binary file.
+    /// Name of the file. If it ends with `.json`, a document with only a `data` key is not treated
+    /// as a binary file.
     pub file_name: &'a str,
     /// A top-level key, or a path such as `["db"]["hosts"][0]`. If empty, selects the whole file.
     pub extract: &'a str,

@@ -1,4 +1,5 @@
-//! The `sops` section of a file: the encrypted data key, the MAC and the rules that select the encrypted values.
+//! The `sops` section of a file: the encrypted data key, the MAC and the rules that select the
+//! encrypted values.
 
 use std::collections::BTreeMap;
 
@@ -64,8 +65,9 @@ impl<'a> Metadata<'a> {
         field.is_some_and(|leaf| leaf.value.mac_bytes().eq_ignore_ascii_case(b"true"))
     }
 
-    /// Returns the rule for keys. `None` if the file selects values by their comments, or has an expression that only Go
-    /// accepts. The rule is not authenticated, so it only improves errors and identifies plaintext that looks encrypted.
+    /// Returns the rule for keys. `None` if the file selects values by their comments, or has an
+    /// expression that only Go accepts. The rule is not authenticated, so it only improves errors
+    /// and identifies plaintext that looks encrypted.
     pub fn rule(&self) -> Option<Rule> {
         let (pattern, encrypts) = if let Some(regex) = self.text("encrypted_regex") {
             (regex.to_owned(), true)

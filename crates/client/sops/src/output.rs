@@ -1,4 +1,5 @@
-//! Builds the decrypted document: replaces encrypted values and comments in the text, and removes the metadata.
+//! Builds the decrypted document: replaces encrypted values and comments in the text, and removes
+//! the metadata.
 
 use std::ops::Range;
 
@@ -169,7 +170,8 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> String {
     output + text.get(offset..).unwrap_or_default()
 }
 
-/// Returns whether the YAML text `output` has the keys of `document` and exactly the verified `values`.
+/// Returns whether the YAML text `output` has the keys of `document` and exactly the verified
+/// `values`.
 fn has_values(output: &str, document: &Document, values: &[Plain]) -> bool {
     let Ok(parsed) = yaml::parse(output) else { return false };
 

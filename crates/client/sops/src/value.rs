@@ -19,7 +19,8 @@ impl Value {
         Self::Text(text.as_bytes().to_vec())
     }
 
-    /// Parses an unquoted JSON or YAML scalar. Timestamps remain text, because the MAC covers them as written.
+    /// Parses an unquoted JSON or YAML scalar. Timestamps remain text, because the MAC covers them
+    /// as written.
     pub fn from_plain(text: &str) -> Self {
         match text {
             "" | "~" | "null" | "Null" | "NULL" => Self::Null,

@@ -1,4 +1,5 @@
-//! Decrypts the values of a document and verifies its MAC, a SHA-512 hash of the values in the order of the file.
+//! Decrypts the values of a document and verifies its MAC, a SHA-512 hash of the values in the
+//! order of the file.
 
 use sha2::{Digest, Sha256, Sha512};
 use subtle::ConstantTimeEq;

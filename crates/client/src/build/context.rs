@@ -22,7 +22,8 @@ const CAPABILITY_XATTR: &str = "security.capability";
 /// Maximum size of the capability attribute in bytes.
 const MAX_CAPABILITY_LEN: usize = 64;
 const IGNORE_FILE: &str = ".dockerignore";
-/// Archive name for a Dockerfile that is not part of the context. The node removes this file from the context.
+/// Archive name for a Dockerfile that is not part of the context. The node removes this file from
+/// the context.
 const EXTERNAL_DOCKERFILE: &str = ".dockerfile.external";
 
 /// Build context directory and its Dockerfile.
@@ -89,12 +90,14 @@ impl BuildContext {
         relative.is_some_and(|path| !self.ignore.is_ignored(&path.to_string_lossy()))
     }
 
-    /// Archives the context on the blocking thread pool, until the stream is dropped. A read error is the last item.
+    /// Archives the context on the blocking thread pool, until the stream is dropped. A read error
+    /// is the last item.
     pub fn into_chunks(self) -> ReceiverStream<io::Result<Bytes>> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         tokio::task::spawn_blocking(move || {
             if let Err(error) = self.write(ChannelWriter(sender.clone()), HeaderMode::Complete) {
-                // Fails if the node has rejected the request, whose response then contains the error.
+                // Fails if the node has rejected the request, whose response then contains the
+                // error.
                 let _ = sender.blocking_send(Err(error));
             }
         });

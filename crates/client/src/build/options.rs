@@ -50,7 +50,8 @@ pub struct BuildOptions {
     pub ulimits: BTreeMap<String, (i64, i64)>,
 }
 
-/// Secrets for `RUN --mount=type=secret`, by ID. They are not options, so that they do not affect the digest of a build's input.
+/// Secrets for `RUN --mount=type=secret`, by ID. They are not options, so that they do not affect
+/// the digest of a build's input.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BuildSecrets(pub BTreeMap<String, Vec<u8>>);
 

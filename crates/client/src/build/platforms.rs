@@ -1,5 +1,6 @@
-//! Multi-platform builds. Each image is built on a node with a matching platform, or else on the connected node, which
-//! requires an emulator for `RUN` instructions. The images are then combined into a manifest list.
+//! Multi-platform builds. Each image is built on a node with a matching platform, or else on the
+//! connected node, which requires an emulator for `RUN` instructions. The images are then combined
+//! into a manifest list.
 
 use swarm_api::constraint::normalize_arch;
 use swarm_api::{Node, NodeRole};
@@ -80,7 +81,8 @@ async fn build_platform(
     Ok(image)
 }
 
-/// Rejects an image that does not match the requested platform, because it would replace another platform's image in the index.
+/// Rejects an image that does not match the requested platform, because it would replace another
+/// platform's image in the index.
 fn check_platform(image: &ImageInspect, platform: &str, node: &str) -> Result<(), ImageError> {
     if !platform_matches(platform, &image.os, &image.architecture) {
         let actual = format!("{}/{}", image.os, image.architecture);
@@ -96,8 +98,9 @@ fn platform_matches(platform: &str, os: &str, arch: &str) -> bool {
     parts.next() == Some(os) && parts.next().map(normalize_arch) == Some(normalize_arch(arch))
 }
 
-/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because the selected node must
-/// be trusted: it receives the context and secrets and controls the image content.
+/// Selects a remote node to build on, or `None` for the connected node. Prefers managers, because
+/// the selected node must be trusted: it receives the context and secrets and controls the image
+/// content.
 fn select_node<'n>(nodes: &'n [Node], platform: &str, local_id: &str) -> Option<&'n Node> {
     let candidates: Vec<&Node> =
         nodes.iter().filter(|node| node.is_ready() && has_platform(node, platform)).collect();

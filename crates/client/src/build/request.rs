@@ -39,7 +39,8 @@ pub struct ImageBuild<'a> {
 }
 
 impl ImageBuild<'_> {
-    /// Builds the image on one node, uploading the context unless it is remote. Returns the image ID.
+    /// Builds the image on one node, uploading the context unless it is remote. Returns the image
+    /// ID.
     pub(super) async fn run_on(
         &self,
         engine: &Engine,

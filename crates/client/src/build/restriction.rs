@@ -1,4 +1,5 @@
-//! The rights of a build whose Dockerfile is controlled by the operator of a stack. See `docs/design/stacks.md`.
+//! The rights of a build whose Dockerfile is controlled by the operator of a stack. See
+//! `docs/design/stacks.md`.
 
 use serde::{Deserialize, Serialize};
 use swarm_api::image_access::ImagePolicy;
@@ -11,7 +12,8 @@ use crate::{CallError, Client, call};
 /// Request header with a base64-encoded [`BuildRestriction`]. An extension of the Engine API.
 pub const RESTRICTION_HEADER: &str = "x-build-restriction";
 
-/// Limits a build to the images and caches of one stack, and denies it the host's network. The node enforces it.
+/// Limits a build to the images and caches of one stack, and denies it the host's network. The node
+/// enforces it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BuildRestriction {
@@ -22,13 +24,15 @@ pub struct BuildRestriction {
     pub known_stacks: Vec<String>,
     /// Names of the cluster registry.
     pub registry_hosts: Vec<String>,
-    /// Whether an admin selected the source. Such a build shares no cache with those of the stack's operators.
+    /// Whether an admin selected the source. Such a build shares no cache with those of the stack's
+    /// operators.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_trusted: bool,
 }
 
 impl BuildRestriction {
-    /// Returns the restriction for an operator of `stack` who may also use `images`. `client` must have the admin role.
+    /// Returns the restriction for an operator of `stack` who may also use `images`. `client` must
+    /// have the admin role.
     pub async fn for_stack(
         client: &Client,
         stack: &str,
@@ -46,7 +50,8 @@ impl BuildRestriction {
         })
     }
 
-    /// Returns whether the build may use the node's cached images and credentials for the repository of `image`.
+    /// Returns whether the build may use the node's cached images and credentials for the
+    /// repository of `image`.
     pub fn allows_repository(&self, image: &ImageRef) -> bool {
         let operator = ApiClient {
             role: ClientRole::Operator.into(),

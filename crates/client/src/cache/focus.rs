@@ -1,5 +1,6 @@
-//! The tasks that a client displays in a cluster that has too many to cache. They are polled together with the service
-//! statuses, so the cost does not depend on the number of tasks in the cluster.
+//! The tasks that a client displays in a cluster that has too many to cache. They are polled
+//! together with the service statuses, so the cost does not depend on the number of tasks in the
+//! cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

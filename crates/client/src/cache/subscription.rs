@@ -1,7 +1,8 @@
 //! Lists and watches cluster objects through any reachable manager.
 //!
-//! An idle stream cannot be distinguished from one to a partitioned manager, so the leader is queried every second. After any
-//! failure, the connection is replaced and the watch resumes. The objects are listed again only if events were missed.
+//! An idle stream cannot be distinguished from one to a partitioned manager, so the leader is
+//! queried every second. After any failure, the connection is replaced and the watch resumes. The
+//! objects are listed again only if events were missed.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -32,7 +33,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 const LEADER_CHECK_DELAY: Duration = Duration::from_millis(800);
 /// Initial timeout for a leader check, after which another manager is tried.
 const MIN_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Limit up to which the timeout grows to twice the duration of the last check, so that a slow link remains usable.
+/// Limit up to which the timeout grows to twice the duration of the last check, so that a slow link
+/// remains usable.
 const MAX_CHECK_TIMEOUT: Duration = Duration::from_secs(12);
 /// Minimum delay between the polls of a large cluster.
 const POLL_DELAY: Duration = Duration::from_secs(1);
@@ -62,8 +64,8 @@ impl From<SyncError> for CallError {
 /// The objects to cache.
 #[derive(Debug, Clone)]
 pub enum Selection {
-    /// All nodes, networks, managed volumes, services and tasks, and the service statuses. With more than
-    /// [`MAX_CACHED_TASKS`] replicas, the tasks are limited to those in the [`Focus`].
+    /// All nodes, networks, managed volumes, services and tasks, and the service statuses. With
+    /// more than [`MAX_CACHED_TASKS`] replicas, the tasks are limited to those in the [`Focus`].
     Cluster,
     /// Like [`Self::Cluster`], but always limited to the tasks in the focus.
     LargeCluster,
@@ -106,7 +108,8 @@ impl Selection {
         !matches!(self, Self::Services | Self::LargeCluster)
     }
 
-    /// Lists the objects. Services are listed first, so that the tasks are at least as recent as the statuses.
+    /// Lists the objects. Services are listed first, so that the tasks are at least as recent as
+    /// the statuses.
     async fn list(&self, client: &Client) -> Result<Cache, CallError> {
         let ids = if let Self::Rollouts(ids) = self { ids.clone() } else { Vec::new() };
         let request = ListServicesRequest {
@@ -247,7 +250,8 @@ impl Reflector {
         }
     }
 
-    /// Lists the objects. A cluster that was found to be large remains so, because its tasks outlive a reduced replica count.
+    /// Lists the objects. A cluster that was found to be large remains so, because its tasks
+    /// outlive a reduced replica count.
     async fn send_snapshot(&mut self, client: &Client) -> Result<(), SyncError> {
         if matches!(self.selection, Selection::Cluster) && focus::is_large_cluster(client).await? {
             self.selection = Selection::LargeCluster;

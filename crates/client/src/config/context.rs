@@ -1,5 +1,5 @@
-//! Docker-compatible context format: `meta.json` and TLS files, in a directory or tar archive. Contexts can be exchanged
-//! with `docker context import` and `export`.
+//! Docker-compatible context format: `meta.json` and TLS files, in a directory or tar archive.
+//! Contexts can be exchanged with `docker context import` and `export`.
 
 use std::io::{self, Cursor, Read};
 use std::path::Path;
@@ -56,7 +56,8 @@ struct Metadata {
     description: String,
 }
 
-/// Docker supports only one host per context, so the full list is stored under an additional endpoint, which Docker ignores.
+/// Docker supports only one host per context, so the full list is stored under an additional
+/// endpoint, which Docker ignores.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct MetaEndpoints {

@@ -12,7 +12,8 @@ use super::error::{ConfigError, Result};
 /// File mode for keys: readable and writable by the owner only.
 const PRIVATE_MODE: u32 = 0o600;
 
-/// Temporary directory that is renamed to its destination when complete, and removed if dropped earlier.
+/// Temporary directory that is renamed to its destination when complete, and removed if dropped
+/// earlier.
 pub struct StagingDir {
     dest: PathBuf,
     temp_dir: TempDir,

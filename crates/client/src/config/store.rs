@@ -1,4 +1,5 @@
-//! Per-user context storage: one directory per context, and a file with the name of the current context.
+//! Per-user context storage: one directory per context, and a file with the name of the current
+//! context.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -47,7 +48,8 @@ impl ContextStore {
         }
     }
 
-    /// Returns the name of the context in effect. The environment takes precedence over [`Self::saved_name`].
+    /// Returns the name of the context in effect. The environment takes precedence over
+    /// [`Self::saved_name`].
     pub fn effective_name(&self) -> Result<String> {
         match std::env::var(CONTEXT_ENV) {
             Ok(name) if !name.is_empty() => Ok(name),

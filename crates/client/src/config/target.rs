@@ -1,5 +1,5 @@
-//! Selects the daemon to connect to from explicit options, the environment or the current context, falling back to the
-//! local daemon.
+//! Selects the daemon to connect to from explicit options, the environment or the current context,
+//! falling back to the local daemon.
 
 use std::path::Path;
 
@@ -11,7 +11,8 @@ use super::store::{CONTEXT_ENV, ContextStore, DEFAULT_CONTEXT};
 use crate::dial::Endpoints;
 use crate::endpoint::{DEFAULT_SOCKET, Endpoint, InvalidEndpoint};
 
-/// An explicit daemon selection, which takes precedence over the environment and the current context.
+/// An explicit daemon selection, which takes precedence over the environment and the current
+/// context.
 #[derive(Clone, Debug, Default)]
 pub struct Target {
     /// Daemon address. Takes precedence over `context`.
@@ -67,7 +68,8 @@ impl Target {
         }
 
         let current = current()?;
-        // Ignore a Unix socket in DOCKER_HOST: it is either dockerd or this cluster's Docker API socket, not the control socket.
+        // Ignore a Unix socket in DOCKER_HOST: it is either dockerd or this cluster's Docker API
+        // socket, not the control socket.
         if current == DEFAULT_CONTEXT
             && let Some(host) = lookup_env("DOCKER_HOST")
             && (host.starts_with("tcp://") || host.starts_with("ssh://"))

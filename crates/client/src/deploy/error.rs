@@ -20,7 +20,8 @@ impl DeployError {
         match self {
             Self::Call(error) => !matches!(error, CallError::Rejected(_)),
             Self::Build { error, .. } => error.is_transient(),
-            // The cluster registry accepts every image that was built, unless it is unavailable or full.
+            // The cluster registry accepts every image that was built, unless it is unavailable or
+            // full.
             Self::Push { .. } => true,
         }
     }

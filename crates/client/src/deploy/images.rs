@@ -1,5 +1,5 @@
-//! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if one exists;
-//! otherwise other nodes fetch them from this node.
+//! Builds the images of a stack on the connected node. Images are pushed to the cluster registry if
+//! one exists; otherwise other nodes fetch them from this node.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +21,11 @@ use crate::image::signing::AutoSigner;
 use crate::image::{self, ImageError, PinnedImage, image_mut, registry, transfer};
 use crate::{Client, call};
 
-/// Service label with the digest of a build's input and the image that it produced, separated by a space.
+/// Service label with the digest of a build's input and the image that it produced, separated by a
+/// space.
 pub const BUILD_LABEL: &str = "swarm.build";
-/// Tag of the images of restricted builds. A local image shadows the one on Docker Hub, so the stack must not choose the tag.
+/// Tag of the images of restricted builds. A local image shadows the one on Docker Hub, so the
+/// stack must not choose the tag.
 const RESTRICTED_TAG: &str = "swarm-build";
 
 /// The `build` section of a service.
@@ -38,7 +40,8 @@ pub struct ServiceBuild {
     /// The options. The tags are those in addition to the image of the service.
     pub options: BuildOptions,
     pub secrets: BuildSecrets,
-    /// Digest of the context and the options. If it is the same as in the last deployment, the build is skipped.
+    /// Digest of the context and the options. If it is the same as in the last deployment, the
+    /// build is skipped.
     pub input_digest: Option<String>,
 }
 
@@ -48,14 +51,17 @@ pub struct StackBuilds<'a> {
     pub client: &'a Client,
     pub services: &'a [ServiceBuild],
     pub contexts: &'a dyn ContextSource,
-    /// Must be set unless an admin controls the stack's files. Images are then named `STACK/SERVICE:swarm-build`.
+    /// Must be set unless an admin controls the stack's files. Images are then named
+    /// `STACK/SERVICE:swarm-build`.
     pub restriction: Option<BuildRestriction>,
-    /// Whether to sign the pushed images with the cluster's keys. Must be false unless an admin selected the source.
+    /// Whether to sign the pushed images with the cluster's keys. Must be false unless an admin
+    /// selected the source.
     pub sign: bool,
 }
 
 impl StackBuilds<'_> {
-    /// Rejects the options that the restriction excludes, and returns warnings for those that have no effect under it.
+    /// Rejects the options that the restriction excludes, and returns warnings for those that have
+    /// no effect under it.
     pub(super) fn check(&self) -> Result<Vec<String>, DeployError> {
         let mut warnings = Vec::new();
         let Some(restriction) = &self.restriction else { return Ok(warnings) };
@@ -131,8 +137,9 @@ impl StackBuilds<'_> {
         Ok(self.services.iter().map(|build| build.index).collect())
     }
 
-    /// Returns the service's current image if it was built from the same input and still exists. A second build would differ on a
-    /// node without the build cache, such as a new leader, and restart the service.
+    /// Returns the service's current image if it was built from the same input and still exists. A
+    /// second build would differ on a node without the build cache, such as a new leader, and
+    /// restart the service.
     async fn reusable_image(
         &self,
         frontend: &dyn Frontend,

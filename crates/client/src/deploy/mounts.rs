@@ -10,8 +10,8 @@ use super::pin::Resolver;
 use super::{Pipeline, ServiceBuild};
 use crate::{CallError, image};
 
-/// Returns the names by which a mount can refer to the image of each build, with the index of its service. As in Compose,
-/// these are the image's name and the service's key.
+/// Returns the names by which a mount can refer to the image of each build, with the index of its
+/// service. As in Compose, these are the image's name and the service's key.
 pub(super) fn built_names(stack: &StackSpec, builds: &[ServiceBuild]) -> BTreeMap<String, usize> {
     let mut names = BTreeMap::new();
     for build in builds {
@@ -34,8 +34,8 @@ fn normalize(name: &str) -> String {
 }
 
 impl Pipeline<'_> {
-    /// Pins the images of all image mounts, after the builds. Returns the images that could not be resolved. The fallbacks
-    /// are the same as for the image of a service.
+    /// Pins the images of all image mounts, after the builds. Returns the images that could not be
+    /// resolved. The fallbacks are the same as for the image of a service.
     pub(super) async fn pin_mounts(
         &self,
         stack: &mut StackSpec,

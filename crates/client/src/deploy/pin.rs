@@ -23,7 +23,8 @@ pub enum ResolveImage {
 }
 
 impl ResolveImage {
-    /// Returns whether to query the registry for an image. `is_unchanged` means that the last deployment named the same one.
+    /// Returns whether to query the registry for an image. `is_unchanged` means that the last
+    /// deployment named the same one.
     pub(super) fn should_resolve(self, is_unchanged: bool) -> bool {
         match self {
             Self::Always => true,
@@ -32,9 +33,9 @@ impl ResolveImage {
         }
     }
 
-    /// Returns whether a service whose label names the `declared` image may keep its `current` one. An operator can set
-    /// the label on a service with any image, which must not inherit the rights of this client. The other policies are
-    /// explicit requests to keep the image, as in Docker.
+    /// Returns whether a service whose label names the `declared` image may keep its `current` one.
+    /// An operator can set the label on a service with any image, which must not inherit the rights
+    /// of this client. The other policies are explicit requests to keep the image, as in Docker.
     fn may_keep(self, current: &PinnedImage, declared: &str) -> bool {
         self != Self::Always || is_same_repository(&current.reference, declared)
     }
@@ -77,8 +78,9 @@ impl<'a> Resolver<'a> {
 
 /// Pins the image of each service. Returns the images that could not be resolved.
 ///
-/// If the Compose file still names the image of the last deployment, the service's current digest is the fallback for an
-/// unreachable registry and for an image that this client is not allowed to use.
+/// If the Compose file still names the image of the last deployment, the service's current digest
+/// is the fallback for an unreachable registry and for an image that this client is not allowed to
+/// use.
 pub(super) async fn pin_images(
     client: &Client,
     frontend: &dyn Frontend,
@@ -125,7 +127,8 @@ fn repository_of(image: &str) -> Option<String> {
     Some(ImageRef::parse(image).ok()?.familiar_name())
 }
 
-/// Returns the service's stored image if the Compose file names the same image as in the last deployment.
+/// Returns the service's stored image if the Compose file names the same image as in the last
+/// deployment.
 fn unchanged_image(spec: &ServiceSpec, existing: &[Service]) -> Option<PinnedImage> {
     let desired = spec.annotations.as_ref()?;
     let stored = existing.iter().find(|service| service.spec_name() == desired.name)?;

@@ -45,7 +45,8 @@ impl Engine {
         self.post(api_path(&["containers", "create"], query), request).await
     }
 
-    /// Performs an action that has no request or response body, such as `start`, `kill` or `rename`.
+    /// Performs an action that has no request or response body, such as `start`, `kill` or
+    /// `rename`.
     pub async fn container_action(&self, id: &str, action: &str, query: &Query<'_>) -> Result<()> {
         self.request(Method::POST, api_path(&["containers", id, action], query)).await.map(drop)
     }

@@ -25,7 +25,8 @@ pub enum NodeError {
 }
 
 impl Client {
-    /// Runs `request` on every ready node, and returns the results in the order of `nodes`. `timeout` limits the total time.
+    /// Runs `request` on every ready node, and returns the results in the order of `nodes`.
+    /// `timeout` limits the total time.
     pub async fn query_nodes<T, F>(
         &self,
         nodes: &[Node],

@@ -15,15 +15,16 @@ use tokio_util::io::StreamReader;
 
 use super::error::EngineError;
 
-/// Maximum length of a line in a JSON stream, in bytes. An event includes all labels of its object, so this must exceed
-/// the managers' limit on the size of labels.
+/// Maximum length of a line in a JSON stream, in bytes. An event includes all labels of its object,
+/// so this must exceed the managers' limit on the size of labels.
 const MAX_LINE_LEN: usize = 8 << 20;
 
-/// Share of a response limit that each JSON object uses, in bytes. `{}` can decode to a struct of hundreds of bytes.
+/// Share of a response limit that each JSON object uses, in bytes. `{}` can decode to a struct of
+/// hundreds of bytes.
 const OBJECT_COST: usize = 64;
 
-/// A decoded response together with its original JSON. Printing the original preserves the fields that a newer daemon
-/// has added.
+/// A decoded response together with its original JSON. Printing the original preserves the fields
+/// that a newer daemon has added.
 #[derive(Debug, Clone)]
 pub struct Document<T> {
     decoded: T,
@@ -61,7 +62,8 @@ pub async fn read_json<T: DeserializeOwned>(
     decode(&body.to_bytes())
 }
 
-/// Like [`read_json`], but rejects a body of more than `limit` bytes, or with too many objects for that limit.
+/// Like [`read_json`], but rejects a body of more than `limit` bytes, or with too many objects for
+/// that limit.
 pub(super) async fn read_limited_json<T: DeserializeOwned>(
     response: Response<Incoming>,
     limit: usize,

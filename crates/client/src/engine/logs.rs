@@ -12,14 +12,16 @@ use tokio_util::io::StreamReader;
 
 use super::{Engine, Result, api_path};
 
-/// Length of a frame header. The first byte is the stream ID, and the last four bytes are the payload length.
+/// Length of a frame header. The first byte is the stream ID, and the last four bytes are the
+/// payload length.
 const HEADER_LEN: usize = 8;
 const STDOUT_STREAM_ID: u8 = 1;
 /// Maximum length of a line in bytes. The rest of a longer line is returned as further lines.
 const MAX_LINE_LEN: usize = 64 << 10;
 
 impl Engine {
-    /// Streams the lines of a container's log, selected by `follow`, `tail` and `since` of `options`.
+    /// Streams the lines of a container's log, selected by `follow`, `tail` and `since` of
+    /// `options`.
     pub async fn container_logs(
         &self,
         id: &str,

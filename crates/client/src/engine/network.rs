@@ -61,8 +61,9 @@ impl Engine {
         self.post(api_path(&["networks", "prune"], &[("filters", filters)]), &()).await
     }
 
-    /// Replaces Docker's error for a swarm-scoped network on a non-manager node with [`CallError::NotManager`], which
-    /// calls for other cluster objects return. `expected` is the status of that error.
+    /// Replaces Docker's error for a swarm-scoped network on a non-manager node with
+    /// [`CallError::NotManager`], which calls for other cluster objects return. `expected` is the
+    /// status of that error.
     async fn detect_non_manager<T>(&self, result: Result<T>, expected: StatusCode) -> Result<T> {
         let Err(EngineError::Rejected { status, message, .. }) = &result else { return result };
         if *status != expected {

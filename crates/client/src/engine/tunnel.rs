@@ -1,5 +1,5 @@
-//! Transport of Engine API requests. Each HTTP request uses its own connection, tunneled through the messages of one gRPC
-//! stream.
+//! Transport of Engine API requests. Each HTTP request uses its own connection, tunneled through
+//! the messages of one gRPC stream.
 
 use std::io;
 use std::pin::Pin;
@@ -26,14 +26,15 @@ use crate::{Client, Transport};
 
 /// Number of messages buffered for a slow reader before writes block.
 const QUEUE_CAPACITY: usize = 8;
-/// Maximum payload of a message, in bytes. Well below the message size limit, and large enough to amortize the
-/// per-message overhead.
+/// Maximum payload of a message, in bytes. Well below the message size limit, and large enough to
+/// amortize the per-message overhead.
 const MAX_CHUNK_SIZE: usize = 64 << 10;
 
 /// Error returned when an Engine API request receives no response.
 #[derive(Debug, thiserror::Error)]
 pub enum TunnelError {
-    /// The connection to the node could not be established. Use [`Client::classify_error`] for details.
+    /// The connection to the node could not be established. Use [`Client::classify_error`] for
+    /// details.
     #[error("{}", .0.message())]
     Connect(Status),
     /// The connection was closed before the response arrived.
@@ -42,8 +43,8 @@ pub enum TunnelError {
 }
 
 impl Client {
-    /// Sends a request to the Engine API of `node` (an ID or name), or of the connected daemon if `node` is `None`. The
-    /// response may be streamed or upgraded.
+    /// Sends a request to the Engine API of `node` (an ID or name), or of the connected daemon if
+    /// `node` is `None`. The response may be streamed or upgraded.
     pub async fn send_engine_request<B>(
         &self,
         node: Option<&str>,
@@ -56,7 +57,8 @@ impl Client {
         let connection = self.connect_engine(node).await.map_err(TunnelError::Connect)?;
         let (mut sender, driver) = http1::handshake(TokioIo::new(connection)).await?;
 
-        // The task exits when the response is complete or the last handle to the upgraded connection is dropped.
+        // The task exits when the response is complete or the last handle to the upgraded
+        // connection is dropped.
         tokio::spawn(driver.with_upgrades());
         Ok(sender.send_request(request).await?)
     }
@@ -97,7 +99,8 @@ fn stream_error(status: Status) -> io::Error {
     }
 }
 
-/// Returns a writer and the stream of messages that it produces. The stream finishes when the writer is shut down.
+/// Returns a writer and the stream of messages that it produces. The stream finishes when the
+/// writer is shut down.
 pub fn chunk_writer() -> (ChunkWriter, ReceiverStream<EngineChunk>) {
     let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
     (ChunkWriter(PollSender::new(sender)), ReceiverStream::new(receiver))

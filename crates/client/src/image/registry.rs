@@ -5,7 +5,8 @@ use swarm_reference::{ImageRef, ImageRefError};
 
 use super::error::ImageError;
 
-/// Returns the reference to which `image` is pushed in the cluster registry, or `None` if it specifies another registry.
+/// Returns the reference to which `image` is pushed in the cluster registry, or `None` if it
+/// specifies another registry.
 pub fn push_reference(
     registry: &ClusterRegistry,
     image: &str,

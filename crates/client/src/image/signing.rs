@@ -40,8 +40,8 @@ impl<'a> AutoSigner<'a> {
         !self.settings.keys.is_empty() && self.settings.is_available
     }
 
-    /// Signs the `digest` that was pushed to the repository of `name`. The tag is not resolved, because it may have been
-    /// moved since the push.
+    /// Signs the `digest` that was pushed to the repository of `name`. The tag is not resolved,
+    /// because it may have been moved since the push.
     pub async fn sign(
         &self,
         frontend: &dyn Frontend,
@@ -63,7 +63,8 @@ impl<'a> AutoSigner<'a> {
         frontend.progress(&ProgressMessage::status(text)).map_err(ImageError::Output)
     }
 
-    /// Returns whether the registry has the image without the signatures that [`Self::sign`] would add.
+    /// Returns whether the registry has the image without the signatures that [`Self::sign`] would
+    /// add.
     pub async fn lacks_signature(&self, frontend: &dyn Frontend, reference: &str) -> bool {
         if !self.is_active() {
             return false;

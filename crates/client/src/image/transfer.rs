@@ -33,8 +33,9 @@ pub async fn push(
     }
 }
 
-/// Copies an image between nodes. Returns `false` if the source node does not have the image. The source node controls
-/// the tags in the archive, so `with_tags` must be `false` unless that node is trusted.
+/// Copies an image between nodes. Returns `false` if the source node does not have the image. The
+/// source node controls the tags in the archive, so `with_tags` must be `false` unless that node is
+/// trusted.
 pub async fn copy_image(
     from: &Engine,
     to: &Engine,
@@ -72,7 +73,8 @@ pub(crate) fn with_json_header(
     Ok(request.header(name, URL_SAFE.encode(serde_json::to_vec(value)?)))
 }
 
-/// Reports a progress stream until EOF, and returns its `aux` messages. Fails if the stream reports an error.
+/// Reports a progress stream until EOF, and returns its `aux` messages. Fails if the stream reports
+/// an error.
 pub async fn follow_progress(
     response: Response<Incoming>,
     frontend: &dyn Frontend,

@@ -1,5 +1,5 @@
-//! Retry policy for read-modify-write updates that conflict with a concurrent writer. Retrying prevents lost updates
-//! without requiring the user to rerun the command.
+//! Retry policy for read-modify-write updates that conflict with a concurrent writer. Retrying
+//! prevents lost updates without requiring the user to rerun the command.
 
 use std::time::Duration;
 
@@ -26,8 +26,8 @@ impl Retry {
         Retry { started: Instant::now(), delays: BACKOFF.delays() }
     }
 
-    /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout has expired. `object`
-    /// is used in the error message, e.g. `service web`.
+    /// Sleeps before the next attempt. Fails if `error` is not a version conflict or the timeout
+    /// has expired. `object` is used in the error message, e.g. `service web`.
     pub async fn backoff(&mut self, error: CallError, object: &str) -> Result<(), CallError> {
         if !matches!(&error, CallError::Rejected(status) if status.code() == Code::Aborted) {
             return Err(error);

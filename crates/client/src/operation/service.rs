@@ -33,7 +33,8 @@ impl Client {
         Ok(call!(self, get_service, request)?.service.unwrap_or_default())
     }
 
-    /// Applies `change` to the spec of a service. A `registry_auth` of `None` keeps the stored credentials.
+    /// Applies `change` to the spec of a service. A `registry_auth` of `None` keeps the stored
+    /// credentials.
     pub async fn update_service<E: From<CallError>>(
         &self,
         reference: &str,

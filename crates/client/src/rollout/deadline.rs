@@ -8,8 +8,8 @@ use swarm_api::{Service, Task, TaskState};
 use super::Progress;
 use crate::volume::retry_reason;
 
-/// Returns the longest expected time without a task state change: the update or rollback delay, the restart delay, the
-/// time to a health check result, or the stop grace period.
+/// Returns the longest expected time without a task state change: the update or rollback delay, the
+/// restart delay, the time to a health check result, or the stop grace period.
 pub fn max_expected_delay(service: &Service) -> Duration {
     let Some(spec) = &service.spec else { return Duration::ZERO };
     let mut delays = Vec::new();
@@ -39,8 +39,8 @@ fn or_zero(duration: Option<prost_types::Duration>) -> Duration {
     duration.as_ref().map_or(Duration::ZERO, to_std)
 }
 
-/// Returns whether a task is in a long-running operation: running a job or pulling an image. Nodes abort stalled pulls
-/// automatically.
+/// Returns whether a task is in a long-running operation: running a job or pulling an image. Nodes
+/// abort stalled pulls automatically.
 pub fn has_long_running_task(service: &Service, tasks: &[&Task]) -> bool {
     tasks.iter().any(|task| match task.state() {
         TaskState::Preparing => true,
@@ -49,7 +49,8 @@ pub fn has_long_running_task(service: &Service, tasks: &[&Task]) -> bool {
     })
 }
 
-/// Returns whether tasks wait for a volume operation that has advanced, or that is working without errors.
+/// Returns whether tasks wait for a volume operation that has advanced, or that is working without
+/// errors.
 pub fn has_active_volume_operation(previous: &Progress, current: &Progress) -> bool {
     let mut operations = current.volume_operations.iter();
     previous.volume_operations != current.volume_operations

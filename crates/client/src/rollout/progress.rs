@@ -28,7 +28,8 @@ impl WaitTarget {
         }
     }
 
-    /// Creates a target for an unchanged service, which only needs its tasks to be running. Stability is not verified.
+    /// Creates a target for an unchanged service, which only needs its tasks to be running.
+    /// Stability is not verified.
     pub fn already_running(service_id: &str, name: &str) -> Self {
         WaitTarget { verify_stability: false, ..Self::converge(service_id, name) }
     }

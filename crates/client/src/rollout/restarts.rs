@@ -1,4 +1,5 @@
-//! Finds the services that look converged but are about to be restarted for a dependency. Performs no I/O.
+//! Finds the services that look converged but are about to be restarted for a dependency. Performs
+//! no I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,8 @@ use swarm_api::rollout_status::State;
 use super::Rollout;
 use crate::cache::Cache;
 
-/// Returns the IDs of the services that depend with `restart`, directly or indirectly, on an unfinished rollout.
+/// Returns the IDs of the services that depend with `restart`, directly or indirectly, on an
+/// unfinished rollout.
 pub(super) fn awaiting_restart(cache: &Cache, rollouts: &[Rollout]) -> BTreeSet<String> {
     let mut queue: Vec<&str> = rollouts
         .iter()

@@ -1,7 +1,8 @@
 //! Follows the rollout status of one service over time. Performs no I/O.
 //!
-//! The manager reports whether a rollout has converged or failed. The tracker adds the conditions that depend on the start of
-//! the wait: tasks must remain running for the monitor period, and must not fail repeatedly.
+//! The manager reports whether a rollout has converged or failed. The tracker adds the conditions
+//! that depend on the start of the wait: tasks must remain running for the monitor period, and must
+//! not fail repeatedly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,8 +38,8 @@ pub struct Observation<'a> {
 pub struct Tracker {
     rollback_requested: bool,
     verify_stability: bool,
-    /// IDs of the tasks that existed at the start of the wait. Their failures alone do not fail the wait, because the
-    /// cause may have been fixed since.
+    /// IDs of the tasks that existed at the start of the wait. Their failures alone do not fail the
+    /// wait, because the cause may have been fixed since.
     initial_task_ids: Option<BTreeSet<String>>,
     /// Elapsed time of the wait at which all tasks were first seen running. Reset if a task stops.
     stable_since: Option<Duration>,
@@ -157,8 +158,8 @@ impl Tracker {
         slots.values().find_map(|tasks| self.check_crash_loop(tasks, always_restarts))
     }
 
-    /// Returns a failure if the tasks of a slot repeatedly fail, or exit under the `any` restart condition, and the most
-    /// recent one was created during the wait.
+    /// Returns a failure if the tasks of a slot repeatedly fail, or exit under the `any` restart
+    /// condition, and the most recent one was created during the wait.
     fn check_crash_loop(&self, tasks: &[&Task], always_restarts: bool) -> Option<Status> {
         let exited: Vec<_> = tasks
             .iter()

@@ -1,4 +1,5 @@
-//! Conversion of Compose files. The daemon never calls this module, so its binary does not contain the parser.
+//! Conversion of Compose files. The daemon never calls this module, so its binary does not contain
+//! the parser.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use swarm_git::{SourceError, limits};
 use crate::protocol::respond_stack;
 use crate::stack::{ConvertRequest, ConvertedStack, LoadOptions};
 
-/// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of this process.
+/// Serves one [`ConvertRequest`] on the standard input and output, after limiting the resources of
+/// this process.
 pub fn serve() -> io::Result<()> {
     limits::apply(limits::MAX_CPU_SECONDS)?;
 

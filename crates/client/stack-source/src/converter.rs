@@ -12,8 +12,8 @@ use crate::stack::{ConvertRequest, ConvertedStack};
 /// Maximum number of concurrent conversions, which bounds their total memory.
 const MAX_CONCURRENCY: usize = 2;
 
-/// Converts in-memory files. The subprocess has an empty environment and resource limits, because a small file can expand to a
-/// very large stack. Clones share the limit on concurrency.
+/// Converts in-memory files. The subprocess has an empty environment and resource limits, because a
+/// small file can expand to a very large stack. Clones share the limit on concurrency.
 #[derive(Debug, Clone)]
 pub struct Converter {
     program: PathBuf,

@@ -16,11 +16,13 @@ use crate::stack::{ConvertedStack, LoadOptions};
 
 /// Maximum number of concurrent processes that serve [`StackHelper::call`].
 const MAX_CONCURRENCY: usize = 32;
-/// Checkouts are held in memory. Together they may use this fraction of it, or the size of two checkouts if that is more.
+/// Checkouts are held in memory. Together they may use this fraction of it, or the size of two
+/// checkouts if that is more.
 const MEMORY_DIVISOR: u64 = 4;
 const MAX_CHECKOUT_MIB: u32 = (MAX_CHECKOUT_BYTES >> 20) as u32;
 
-/// Runs `swarmd-stack`, which requires root. Dropping a future kills its processes. Clones share the limits on concurrency.
+/// Runs `swarmd-stack`, which requires root. Dropping a future kills its processes. Clones share
+/// the limits on concurrency.
 #[derive(Debug, Clone)]
 pub struct StackHelper {
     program: PathBuf,
@@ -61,8 +63,8 @@ impl StackHelper {
         self.git.resolve(repository).await
     }
 
-    /// Fetches `commit`, a result of [`Self::resolve`], and converts its Compose files. Keep the checkout until the
-    /// images are built.
+    /// Fetches `commit`, a result of [`Self::resolve`], and converts its Compose files. Keep the
+    /// checkout until the images are built.
     pub async fn load(
         &self,
         repository: &Repository,

@@ -1,4 +1,5 @@
-//! Messages of the subcommands that generate age keys and decrypt SOPS files. They contain secrets, so none implements `Debug`.
+//! Messages of the subcommands that generate age keys and decrypt SOPS files. They contain secrets,
+//! so none implements `Debug`.
 
 use serde::{Deserialize, Serialize};
 

@@ -18,7 +18,8 @@ pub struct LoadOptions {
     pub variables: BTreeMap<String, String>,
 }
 
-/// A stack whose files are in memory. Missing files and variables are treated as `swarm_compose::PartialFiles` describes.
+/// A stack whose files are in memory. Missing files and variables are treated as
+/// `swarm_compose::PartialFiles` describes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConvertRequest {
     pub options: LoadOptions,

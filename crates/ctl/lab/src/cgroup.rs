@@ -1,5 +1,6 @@
-//! Manages the lab cgroup, which holds the hosts' containers and is used to find all processes in the lab. On cgroup v1,
-//! the daemon joins a single hierarchy, but its containers may appear in all of them.
+//! Manages the lab cgroup, which holds the hosts' containers and is used to find all processes in
+//! the lab. On cgroup v1, the daemon joins a single hierarchy, but its containers may appear in all
+//! of them.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,8 +20,8 @@ pub(crate) const PARENT_CGROUP: &str = "swarm-lab";
 /// Timeout for a cgroup to become removable after its last process is killed.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Creates the cgroup at the relative `path` and returns its `cgroup.procs` file. Returns `None` if cgroups are not
-/// mounted or not writable, in which case containers cannot run either.
+/// Creates the cgroup at the relative `path` and returns its `cgroup.procs` file. Returns `None` if
+/// cgroups are not mounted or not writable, in which case containers cannot run either.
 pub(crate) fn create(path: &str) -> Option<PathBuf> {
     let dir = tracking_root()?.join(path);
     match std::fs::create_dir_all(&dir) {
@@ -32,7 +33,8 @@ pub(crate) fn create(path: &str) -> Option<PathBuf> {
     }
 }
 
-/// Returns the hierarchy used for process tracking. Prefers the unified hierarchy, which processes do not leave accidentally.
+/// Returns the hierarchy used for process tracking. Prefers the unified hierarchy, which processes
+/// do not leave accidentally.
 fn tracking_root() -> Option<PathBuf> {
     let mount = Path::new(CGROUP_ROOT);
     if mount.join("cgroup.controllers").exists() {
@@ -45,8 +47,9 @@ fn tracking_root() -> Option<PathBuf> {
         .find(|root| root.join("cgroup.procs").exists())
 }
 
-/// Recursively removes the cgroup from every hierarchy, along with the shared parent if it becomes empty. Kills any
-/// remaining processes, such as a container that was still being created. Returns an error message for each failure.
+/// Recursively removes the cgroup from every hierarchy, along with the shared parent if it becomes
+/// empty. Kills any remaining processes, such as a container that was still being created. Returns
+/// an error message for each failure.
 pub(crate) fn remove(path: &str) -> Vec<String> {
     let mut failures = Vec::new();
     for root in hierarchies() {

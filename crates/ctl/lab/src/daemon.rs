@@ -1,5 +1,5 @@
-//! Manages the `swarmd` process on a host. The daemon runs in the host's namespaces and the lab cgroup, and outlives the
-//! command that started it.
+//! Manages the `swarmd` process on a host. The daemon runs in the host's namespaces and the lab
+//! cgroup, and outlives the command that started it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Read;
@@ -43,7 +43,8 @@ shift 2
 exec "$@"
 "#;
 
-/// Validates that the daemon binary is executable and that the control socket paths are not too long.
+/// Validates that the daemon binary is executable and that the control socket paths are not too
+/// long.
 pub(crate) fn validate(record: &LabRecord, layout: &Layout) -> Result<(), LabError> {
     let path = &record.swarmd;
     let is_executable = fs::metadata(path)
@@ -88,8 +89,8 @@ fn read_pid(pid_file: &Path) -> Option<i32> {
     fs::read_to_string(pid_file).ok()?.trim().parse().ok()
 }
 
-/// Starts the daemon, which must not already be running, and returns its PID. Startup may still fail afterward; see
-/// [`wait_ready`].
+/// Starts the daemon, which must not already be running, and returns its PID. Startup may still
+/// fail afterward; see [`wait_ready`].
 pub(crate) fn start(
     layout: &Layout,
     record: &LabRecord,
@@ -152,13 +153,15 @@ fn daemon_args(layout: &Layout, host: &HostRecord) -> Vec<std::ffi::OsString> {
 
 /// Returns whether a server has sent its HTTP/2 preface on a new connection to `socket`.
 ///
-/// A successful `connect` is not enough: the daemon binds the control socket early in its startup, before the Docker socket.
+/// A successful `connect` is not enough: the daemon binds the control socket early in its startup,
+/// before the Docker socket.
 fn is_serving(socket: &Path) -> bool {
     let Ok(mut stream) = UnixStream::connect(socket) else { return false };
     stream.set_read_timeout(Some(PREFACE_TIMEOUT)).is_ok() && stream.read_exact(&mut [0]).is_ok()
 }
 
-/// Waits until the daemon has started and serves its control socket. Its other sockets are open by then.
+/// Waits until the daemon has started and serves its control socket. Its other sockets are open by
+/// then.
 pub(crate) fn wait_ready(layout: &Layout, host: &str, timeout: Duration) -> Result<(), LabError> {
     let socket = layout.socket_path(host);
     let mut is_ready = false;

@@ -1,8 +1,8 @@
-//! Network, mount and UTS namespaces of a host. Each namespace is pinned (bind-mounted to a file), so that it and its
-//! container mounts survive a daemon restart.
+//! Network, mount and UTS namespaces of a host. Each namespace is pinned (bind-mounted to a file),
+//! so that it and its container mounts survive a daemon restart.
 //!
-//! A host shares the filesystem of the physical machine but has a private `/run`, hostname and resolver configuration.
-//! Hosts are connected only to the lab network and have no internet access.
+//! A host shares the filesystem of the physical machine but has a private `/run`, hostname and
+//! resolver configuration. Hosts are connected only to the lab network and have no internet access.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -22,8 +22,8 @@ use crate::tool::run;
 /// Timeout for killing the processes of a partially created host.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Setup script, run inside the host's namespaces. Unmounts inherited copies of other hosts' pins, which would keep
-/// their namespaces alive. `mount -n` avoids writing to the machine's `/run`.
+/// Setup script, run inside the host's namespaces. Unmounts inherited copies of other hosts' pins,
+/// which would keep their namespaces alive. `mount -n` avoids writing to the machine's `/run`.
 const SETUP_SCRIPT: &str = r#"set -e
 mount -n -t tmpfs -o mode=755 lab-run /run
 umount -n -l -a -t nsfs 2>/dev/null || true
@@ -44,7 +44,8 @@ pub(crate) fn is_up(layout: &Layout, host: &str) -> bool {
         && layout.ready_marker(host).exists()
 }
 
-/// Writes the per-host configuration files. Called again when hosts are added, to update `/etc/hosts`.
+/// Writes the per-host configuration files. Called again when hosts are added, to update
+/// `/etc/hosts`.
 pub(crate) fn write_files(
     layout: &Layout,
     host: &HostRecord,
@@ -111,7 +112,8 @@ pub(crate) fn cleanup(layout: &Layout, host: &str) -> Result<(), LabError> {
     Ok(())
 }
 
-/// Returns a command that runs in the host's namespaces. The caller appends the executable and its arguments.
+/// Returns a command that runs in the host's namespaces. The caller appends the executable and its
+/// arguments.
 pub(crate) fn nsenter_command(layout: &Layout, host: &str) -> Command {
     let mut command = Command::new("nsenter");
     command.args(NAMESPACES.map(|kind| pin_argument(layout, host, kind))).arg("--");

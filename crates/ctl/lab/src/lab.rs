@@ -1,4 +1,5 @@
-//! Operations on a single lab. Mutating operations lock the lab, so multiple processes can use it concurrently.
+//! Operations on a single lab. Mutating operations lock the lab, so multiple processes can use it
+//! concurrently.
 
 use std::fs::File;
 use std::net::Ipv4Addr;
@@ -131,7 +132,8 @@ impl Lab {
         Ok(self.layout.log_path(&self.record.host(host)?.name))
     }
 
-    /// Acquires the lock that serializes cluster setup (`init` and `join`). Does not block other lab operations.
+    /// Acquires the lock that serializes cluster setup (`init` and `join`). Does not block other
+    /// lab operations.
     pub fn lock_cluster_setup(
         &self,
         progress: ProgressCallback<'_>,
@@ -184,7 +186,8 @@ impl Lab {
         Ok(())
     }
 
-    /// Starts the daemon unless it is running, and returns its PID. The caller must hold the lab lock.
+    /// Starts the daemon unless it is running, and returns its PID. The caller must hold the lab
+    /// lock.
     fn start_locked(&self, host: &HostRecord) -> Result<i32, LabError> {
         match daemon::running_pid(&self.layout, &host.name) {
             Some(pid) => Ok(pid),
@@ -210,8 +213,9 @@ impl Lab {
         daemon::terminate(&self.layout, &record.name, Signal::SIGKILL)
     }
 
-    /// Cuts a host's power: disables its link, kills its processes, and removes its namespaces, cgroups and runtime directory.
-    /// Writes in the machine's page cache are not lost. [`Lab::up`] boots the host again.
+    /// Cuts a host's power: disables its link, kills its processes, and removes its namespaces,
+    /// cgroups and runtime directory. Writes in the machine's page cache are not lost. [`Lab::up`]
+    /// boots the host again.
     pub fn power_off(&self, host: &str) -> Result<(), LabError> {
         let (record, _guard) = self.lock_host(host)?;
 
@@ -231,7 +235,8 @@ impl Lab {
         daemon::wait_ready(&self.layout, &self.record.host(host)?.name, timeout)
     }
 
-    /// Assigns a new address in the lab subnet to a host. Takes effect for the daemon on its next start.
+    /// Assigns a new address in the lab subnet to a host. Takes effect for the daemon on its next
+    /// start.
     pub fn set_address(&mut self, host: &str, address: Ipv4Addr) -> Result<(), LabError> {
         let (_, guard) = self.lock_host(host)?;
 
@@ -280,8 +285,9 @@ impl Lab {
         network::wait_forwarding(&self.layout)
     }
 
-    /// Partitions the network so that hosts can only reach members of the same group. Unlisted hosts form an additional
-    /// group. Replaces any existing partition. All hosts remain reachable from the machine.
+    /// Partitions the network so that hosts can only reach members of the same group. Unlisted
+    /// hosts form an additional group. Replaces any existing partition. All hosts remain reachable
+    /// from the machine.
     pub fn partition(&self, groups: &[Vec<String>]) -> Result<(), LabError> {
         let groups = self.with_unlisted_group(groups)?;
         let _guard = self.lock_network()?;
@@ -345,7 +351,8 @@ impl Lab {
         command.args(arguments).output().map_err(|error| spawn_error(&command, error))
     }
 
-    /// Runs `f` on a new thread in a host's network namespace. Sockets created by `f` belong to that host.
+    /// Runs `f` on a new thread in a host's network namespace. Sockets created by `f` belong to
+    /// that host.
     pub fn run_in_netns<T: Send>(
         &self,
         host: &str,
@@ -409,8 +416,8 @@ fn local_socket_url() -> String {
     format!("unix://{}/{}", crate::layout::HOST_RUN_DIR, crate::layout::SOCKET_FILE)
 }
 
-/// Creates any missing parts of the lab network. Fails if the subnet now overlaps a route on the machine, because the
-/// cluster cannot change its addresses.
+/// Creates any missing parts of the lab network. Fails if the subnet now overlaps a route on the
+/// machine, because the cluster cannot change its addresses.
 pub(crate) fn create_network(layout: &Layout, record: &LabRecord) -> Result<(), LabError> {
     let pins = layout.pin_dir();
     std::fs::create_dir_all(&pins).map_err(LabError::with_path("create", &pins))?;

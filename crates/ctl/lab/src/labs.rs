@@ -20,8 +20,8 @@ pub const ROOT_ENV_VAR: &str = "SWARM_LAB_ROOT";
 /// Default lab root directory.
 const DEFAULT_ROOT: &str = "/var/lib/swarm-lab";
 
-/// Path locked during subnet allocation, because subnets must be unique across all lab roots. Locking an existing
-/// directory avoids leaving a lock file behind.
+/// Path locked during subnet allocation, because subnets must be unique across all lab roots.
+/// Locking an existing directory avoids leaving a lock file behind.
 const SUBNET_LOCK_PATH: &str = "/run";
 
 /// Options for creating a lab.
@@ -59,9 +59,9 @@ impl Labs {
         Self { root: root.to_owned() }
     }
 
-    /// Creates a lab, or repairs and extends an existing lab with the same name. On success, every host is up and
-    /// running `swarmd`. Safe to call concurrently from multiple processes. After a failure, retry or clean up with
-    /// [`Labs::remove`].
+    /// Creates a lab, or repairs and extends an existing lab with the same name. On success, every
+    /// host is up and running `swarmd`. Safe to call concurrently from multiple processes. After a
+    /// failure, retry or clean up with [`Labs::remove`].
     pub fn create(
         &self,
         options: &LabOptions,
@@ -95,8 +95,8 @@ impl Labs {
         Ok(lab)
     }
 
-    /// Writes the record for a new lab, or adds hosts to an existing record, before any other resource is created. The
-    /// caller must hold the lab lock.
+    /// Writes the record for a new lab, or adds hosts to an existing record, before any other
+    /// resource is created. The caller must hold the lab lock.
     fn prepare_record(&self, layout: &Layout, options: &LabOptions) -> Result<LabRecord, LabError> {
         if layout.dir.join(RECORD_FILE).exists() {
             Self::extend_record(layout, options)
@@ -158,8 +158,8 @@ impl Labs {
         })
     }
 
-    /// Opens an existing lab, regardless of its state. Returns [`LabError::NoSuchLab`] if it does not exist, or
-    /// [`LabError::Record`] if its record is unreadable.
+    /// Opens an existing lab, regardless of its state. Returns [`LabError::NoSuchLab`] if it does
+    /// not exist, or [`LabError::Record`] if its record is unreadable.
     pub fn open(&self, name: &str) -> Result<Lab, LabError> {
         validate_name(name)?;
 
@@ -193,7 +193,8 @@ impl Labs {
         Ok(names)
     }
 
-    /// Removes a lab and its processes, links, namespaces, mounts, cgroups and files. Works even if the record is corrupt.
+    /// Removes a lab and its processes, links, namespaces, mounts, cgroups and files. Works even if
+    /// the record is corrupt.
     pub fn remove(&self, name: &str, progress: ProgressCallback<'_>) -> Result<(), LabError> {
         validate_name(name)?;
         if !nix::unistd::geteuid().is_root() {

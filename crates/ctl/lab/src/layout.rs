@@ -1,5 +1,6 @@
-//! Paths and names of lab resources: files, namespace pins, sockets, cgroups and links. All are derived from the root
-//! directory and the lab name, so any process can locate them. Performs no I/O.
+//! Paths and names of lab resources: files, namespace pins, sockets, cgroups and links. All are
+//! derived from the root directory and the lab name, so any process can locate them. Performs no
+//! I/O.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +8,8 @@ use crate::cgroup;
 use crate::record::HostRecord;
 use crate::subnet::stable_hash;
 
-/// Runtime directory of `swarmd` inside a host. Kept short because socket paths are limited to 107 bytes.
+/// Runtime directory of `swarmd` inside a host. Kept short because socket paths are limited to 107
+/// bytes.
 pub(crate) const HOST_RUN_DIR: &str = "/run/swarmd";
 
 /// File name of the control socket.
@@ -15,7 +17,8 @@ pub(crate) const SOCKET_FILE: &str = "swarmd.sock";
 /// File name of the Engine API socket, which `swarmd` creates next to the control socket.
 const DOCKER_SOCKET_FILE: &str = "docker.sock";
 
-/// Namespace types of a host, named as in `nsenter`. The names match `/proc/PID/ns` except for `mount`.
+/// Namespace types of a host, named as in `nsenter`. The names match `/proc/PID/ns` except for
+/// `mount`.
 pub(crate) const NAMESPACES: [&str; 3] = ["net", "mount", "uts"];
 
 /// Maximum length of a Unix socket path in bytes.
@@ -31,8 +34,8 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// Creates the layout. `root` must be canonical. Labs with the same name under different roots get different cgroups
-    /// and links.
+    /// Creates the layout. `root` must be canonical. Labs with the same name under different roots
+    /// get different cgroups and links.
     pub(crate) fn new(root: &Path, lab: &str, is_default_root: bool) -> Self {
         let dir = root.join(lab);
         let unique_name = if is_default_root {
@@ -63,8 +66,8 @@ impl Layout {
         format!("{}/{host}", self.cgroup())
     }
 
-    /// Returns the private mount that contains all namespace pins. A pin is a file on which a namespace is bind-mounted
-    /// to keep it alive.
+    /// Returns the private mount that contains all namespace pins. A pin is a file on which a
+    /// namespace is bind-mounted to keep it alive.
     pub(crate) fn pin_dir(&self) -> PathBuf {
         self.dir.join("ns")
     }
@@ -99,7 +102,8 @@ impl Layout {
         self.host_dir(host).join("run")
     }
 
-    /// Returns the directory with the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf` overrides.
+    /// Returns the directory with the host's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`
+    /// overrides.
     pub(crate) fn etc_dir(&self, host: &str) -> PathBuf {
         self.host_dir(host).join("etc")
     }

@@ -1,12 +1,13 @@
-//! Multi-host test environment on a single machine. Each host consists of network, mount and UTS namespaces running an
-//! unmodified `swarmd`, with a state directory and an address on the lab bridge.
+//! Multi-host test environment on a single machine. Each host consists of network, mount and UTS
+//! namespaces running an unmodified `swarmd`, with a state directory and an address on the lab
+//! bridge.
 //!
-//! A lab only starts `swarmd` on each host. Callers form a cluster (`init`, `join`) through the hosts' control sockets.
-//! `swarmd` contains no lab-specific code. All functions are blocking.
+//! A lab only starts `swarmd` on each host. Callers form a cluster (`init`, `join`) through the
+//! hosts' control sockets. `swarmd` contains no lab-specific code. All functions are blocking.
 //!
-//! All resources are either named after the lab or stored in its directory, where namespaces are also pinned to files.
-//! Later commands can therefore locate them, even after a crash. Outside its namespaces, a lab creates one directory,
-//! one veth link and one cgroup.
+//! All resources are either named after the lab or stored in its directory, where namespaces are
+//! also pinned to files. Later commands can therefore locate them, even after a crash. Outside its
+//! namespaces, a lab creates one directory, one veth link and one cgroup.
 //!
 //! Start with [`Labs`], which creates, opens, lists and removes labs. [`Lab`] operates on a single
 //! lab. The private modules are:

@@ -1,4 +1,5 @@
-//! Advisory file locks that serialize changes to a lab. The kernel releases them when the process exits.
+//! Advisory file locks that serialize changes to a lab. The kernel releases them when the process
+//! exits.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -15,8 +16,8 @@ use crate::progress::{ProgressCallback, ProgressEvent};
 #[derive(Debug)]
 pub struct LockGuard(#[expect(dead_code, reason = "releases the lock on drop")] Flock<File>);
 
-/// Locks a file or directory, calling `on_wait` first if another process holds the lock. Returns `None` if the path does
-/// not exist or was removed while waiting.
+/// Locks a file or directory, calling `on_wait` first if another process holds the lock. Returns
+/// `None` if the path does not exist or was removed while waiting.
 pub(crate) fn acquire(path: &Path, on_wait: impl FnOnce()) -> Result<Option<LockGuard>, LabError> {
     let file = match File::open(path) {
         Ok(file) => file,

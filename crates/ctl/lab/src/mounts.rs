@@ -8,14 +8,16 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 
 use crate::error::LabError;
 
-/// Returns the mount points at or below the canonical path `dir` in the current mount namespace, in mount order.
+/// Returns the mount points at or below the canonical path `dir` in the current mount namespace, in
+/// mount order.
 pub(crate) fn list_under(dir: &Path) -> Result<Vec<PathBuf>, LabError> {
     let table = std::fs::read_to_string("/proc/self/mountinfo")
         .map_err(LabError::system("read mount table"))?;
     Ok(parse_mount_points(&table).filter(|point| point.starts_with(dir)).collect())
 }
 
-/// Unmounts all mounts at or below `dir` in reverse order. Returns an error message for each failure.
+/// Unmounts all mounts at or below `dir` in reverse order. Returns an error message for each
+/// failure.
 pub(crate) fn unmount_under(dir: &Path) -> Result<Vec<String>, LabError> {
     let mut failures = Vec::new();
     for point in list_under(dir)?.iter().rev() {
@@ -26,7 +28,8 @@ pub(crate) fn unmount_under(dir: &Path) -> Result<Vec<String>, LabError> {
     Ok(failures)
 }
 
-/// Bind-mounts `dir` onto itself with private propagation, which the kernel requires for pinning mount namespaces.
+/// Bind-mounts `dir` onto itself with private propagation, which the kernel requires for pinning
+/// mount namespaces.
 pub(crate) fn make_private(dir: &Path) -> Result<(), LabError> {
     if list_under(dir)?.iter().any(|point| point == dir) {
         return Ok(());

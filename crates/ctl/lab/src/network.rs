@@ -1,6 +1,6 @@
-//! Lab network: a bridge with veth links to each host and to the machine. The bridge has a dedicated network namespace
-//! so that the machine's firewall does not filter its traffic. Partitions are kernel state only and are not stored in
-//! the lab record.
+//! Lab network: a bridge with veth links to each host and to the machine. The bridge has a
+//! dedicated network namespace so that the machine's firewall does not filter its traffic.
+//! Partitions are kernel state only and are not stored in the lab record.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -26,7 +26,8 @@ const MACHINE_PORT: &str = "machine";
 /// Timeout for a bridge port to enter the forwarding state, which usually takes a second.
 const FORWARDING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Number of hosts up to which a lab uses at most a quarter of the kernel's default limit of 1024 ARP entries.
+/// Number of hosts up to which a lab uses at most a quarter of the kernel's default limit of 1024
+/// ARP entries.
 const MAX_HOSTS_WITHIN_ARP_LIMIT: usize = 16;
 
 /// Script that disables iptables processing of bridged frames to avoid its overhead.
@@ -128,7 +129,8 @@ fn create_pinned_netns(pin: &Path) -> Result<(), LabError> {
     run(Command::new("unshare").arg(argument).arg("true"), "").map(drop)
 }
 
-/// Connects a host's network namespace to the bridge, replacing any stale link from a previous namespace.
+/// Connects a host's network namespace to the bridge, replacing any stale link from a previous
+/// namespace.
 pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Result<(), LabError> {
     let bridge_pin = layout.bridge_pin();
     let name = host.name.as_str();
@@ -165,8 +167,9 @@ pub(crate) fn connect(layout: &Layout, host: &HostRecord, net: &Ipv4Net) -> Resu
     run(netns_command(&host_pin, "ip").args(["-batch", "-"]), &batch).map(drop)
 }
 
-/// Exempts the hosts' ARP entries for each other from `gc_thresh3`. All namespaces share that limit, so 33 hosts would
-/// exceed its default and drop packets. The kernel still resolves and refreshes entries with `extern_learn`.
+/// Exempts the hosts' ARP entries for each other from `gc_thresh3`. All namespaces share that
+/// limit, so 33 hosts would exceed its default and drop packets. The kernel still resolves and
+/// refreshes entries with `extern_learn`.
 pub(crate) fn reserve_neighbors(layout: &Layout, hosts: &[HostRecord]) -> Result<(), LabError> {
     if hosts.len() <= MAX_HOSTS_WITHIN_ARP_LIMIT {
         return Ok(());
@@ -239,8 +242,8 @@ pub(crate) fn connected_hosts(layout: &Layout) -> Result<BTreeSet<String>, LabEr
     Ok(ports.into_iter().filter(Link::is_up).map(|port| port.ifname).collect())
 }
 
-/// Drops traffic between hosts in different groups, replacing any existing partition. An empty `groups` removes the
-/// partition. Traffic to and from the machine is never dropped.
+/// Drops traffic between hosts in different groups, replacing any existing partition. An empty
+/// `groups` removes the partition. Traffic to and from the machine is never dropped.
 pub(crate) fn set_partition(layout: &Layout, groups: &[Vec<String>]) -> Result<(), LabError> {
     run(netns_command(&layout.bridge_pin(), "nft").args(["-f", "-"]), &partition_ruleset(groups))
         .map(drop)
@@ -272,7 +275,8 @@ fn quoted_list(hosts: &[String]) -> String {
     quoted.join(", ")
 }
 
-/// Deletes the machine's link if it exists. The kernel removes the remaining interfaces along with their namespaces.
+/// Deletes the machine's link if it exists. The kernel removes the remaining interfaces along with
+/// their namespaces.
 pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
     let link = layout.machine_link();
     if !Path::new("/sys/class/net").join(&link).exists() {
@@ -281,7 +285,8 @@ pub(crate) fn remove_machine_link(layout: &Layout) -> Result<(), LabError> {
     run(Command::new("ip").args(["link", "delete", &link]), "").map(drop)
 }
 
-/// Lists all links in the bridge's network namespace, including the bridge and the loopback interface.
+/// Lists all links in the bridge's network namespace, including the bridge and the loopback
+/// interface.
 fn bridge_links(layout: &Layout) -> Result<Vec<Link>, LabError> {
     let text =
         run(netns_command(&layout.bridge_pin(), "ip").args(["-j", "-d", "link", "show"]), "")?;

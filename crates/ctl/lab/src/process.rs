@@ -23,8 +23,9 @@ pub(crate) struct ProcessFilter {
 }
 
 impl ProcessFilter {
-    /// Matches processes in the relative `cgroup` path or in the namespaces pinned at `pins`. The current process's
-    /// namespaces are excluded because they would match every process on the machine.
+    /// Matches processes in the relative `cgroup` path or in the namespaces pinned at `pins`. The
+    /// current process's namespaces are excluded because they would match every process on the
+    /// machine.
     pub(crate) fn new(cgroup: &str, pins: &[PathBuf]) -> Self {
         let own_inodes: HashSet<u64> =
             ["net", "mnt"].iter().filter_map(|kind| inode(&own_namespace(kind))).collect();
@@ -71,8 +72,8 @@ pub(crate) fn find_matching(filter: &ProcessFilter) -> Vec<i32> {
         .collect()
 }
 
-/// Kills all matching processes, including any spawned concurrently. Returns the number of processes killed and the PIDs
-/// still running after `timeout`.
+/// Kills all matching processes, including any spawned concurrently. Returns the number of
+/// processes killed and the PIDs still running after `timeout`.
 pub(crate) fn kill_matching(filter: &ProcessFilter, timeout: Duration) -> (usize, Vec<i32>) {
     let mut killed = HashSet::new();
     let mut remaining = Vec::new();
@@ -117,7 +118,8 @@ pub(crate) fn inode(path: &Path) -> Option<u64> {
     std::fs::metadata(path).ok().map(|metadata| metadata.ino())
 }
 
-/// Polls `condition` until it returns `true` or `timeout` expires. Returns whether the condition was met.
+/// Polls `condition` until it returns `true` or `timeout` expires. Returns whether the condition
+/// was met.
 pub(crate) fn wait_until(timeout: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     loop {

@@ -1,5 +1,5 @@
-//! Persistent lab configuration: hosts, addresses and daemon settings. Runtime state is not stored and is always read
-//! from the kernel.
+//! Persistent lab configuration: hosts, addresses and daemon settings. Runtime state is not stored
+//! and is always read from the kernel.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,8 @@ impl LabRecord {
         }
     }
 
-    /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may depend on any of them.
+    /// Adds hosts to reach the requested counts. Hosts are never removed, because the cluster may
+    /// depend on any of them.
     pub(crate) fn add_hosts_up_to(&mut self, managers: u8, workers: u8) -> Result<(), LabError> {
         let roles = [(Role::Manager, managers, MAX_MANAGERS), (Role::Worker, workers, MAX_WORKERS)];
         for (role, requested, max) in roles {

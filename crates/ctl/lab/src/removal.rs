@@ -1,5 +1,5 @@
-//! Lab teardown. Handles labs that are incomplete, have a corrupt record, or lost their processes to a kill or a reboot.
-//! Teardown continues after errors, reports all of them, and can be retried.
+//! Lab teardown. Handles labs that are incomplete, have a corrupt record, or lost their processes
+//! to a kill or a reboot. Teardown continues after errors, reports all of them, and can be retried.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use crate::tool::run;
 /// Timeout for killed processes to exit. Freeing their memory can be slow.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Removes all of the lab's processes, mounts, links, namespaces, cgroups and files. The caller must hold the lab lock.
+/// Removes all of the lab's processes, mounts, links, namespaces, cgroups and files. The caller
+/// must hold the lab lock.
 pub(crate) fn remove(
     layout: &Layout,
     name: &str,
@@ -56,8 +57,8 @@ pub(crate) fn remove(
     Ok(())
 }
 
-/// Recursively removes a directory if it exists. Uses `rm` because containers can create trees deep enough to exhaust
-/// the stack and file descriptors in `std::fs::remove_dir_all`.
+/// Recursively removes a directory if it exists. Uses `rm` because containers can create trees deep
+/// enough to exhaust the stack and file descriptors in `std::fs::remove_dir_all`.
 pub(crate) fn remove_dir(dir: &Path) -> Result<(), LabError> {
     run(Command::new("rm").args(["-rf", "--"]).arg(dir), "").map(drop)
 }

@@ -6,7 +6,8 @@ use std::net::Ipv4Addr;
 use fnv::FnvHasher;
 use ipnet::Ipv4Net;
 
-/// Start of 198.18.0.0/15, which is reserved for network testing (RFC 2544) and is not used for cluster subnets.
+/// Start of 198.18.0.0/15, which is reserved for network testing (RFC 2544) and is not used for
+/// cluster subnets.
 const FIRST_SUBNET: u32 = u32::from_be_bytes([198, 18, 0, 0]);
 
 /// Number of /24 subnets in the range.
@@ -22,8 +23,8 @@ const FIRST_WORKER_OCTET: u8 = 101;
 pub(crate) const MAX_MANAGERS: u8 = FIRST_WORKER_OCTET - FIRST_MANAGER_OCTET;
 pub(crate) const MAX_WORKERS: u8 = 254 - FIRST_WORKER_OCTET;
 
-/// Selects a subnet that does not overlap `used`, or returns `None` if all are in use. The search starts at an offset
-/// derived from `seed`, so a recreated lab usually gets the same subnet.
+/// Selects a subnet that does not overlap `used`, or returns `None` if all are in use. The search
+/// starts at an offset derived from `seed`, so a recreated lab usually gets the same subnet.
 pub(crate) fn choose(seed: u64, used: &[Ipv4Net]) -> Option<Ipv4Net> {
     let start = u32::try_from(seed % u64::from(SUBNET_COUNT)).unwrap_or(0);
     (0..SUBNET_COUNT)
@@ -42,12 +43,14 @@ pub(crate) fn machine_address(subnet: &Ipv4Net) -> Ipv4Addr {
     nth_address(subnet, 1)
 }
 
-/// Returns the address of the manager at the zero-based `index`, which must be less than [`MAX_MANAGERS`].
+/// Returns the address of the manager at the zero-based `index`, which must be less than
+/// [`MAX_MANAGERS`].
 pub(crate) fn manager_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_MANAGER_OCTET + index)
 }
 
-/// Returns the address of the worker at the zero-based `index`, which must be less than [`MAX_WORKERS`].
+/// Returns the address of the worker at the zero-based `index`, which must be less than
+/// [`MAX_WORKERS`].
 pub(crate) fn worker_address(subnet: &Ipv4Net, index: u8) -> Ipv4Addr {
     nth_address(subnet, FIRST_WORKER_OCTET + index)
 }

@@ -1,12 +1,14 @@
-//! Runs system commands: `ip`, `nft`, `nsenter` and `unshare`. Some of these operations would otherwise require unsafe
-//! code, and the cost of spawning processes is negligible because labs are rarely created.
+//! Runs system commands: `ip`, `nft`, `nsenter` and `unshare`. Some of these operations would
+//! otherwise require unsafe code, and the cost of spawning processes is negligible because labs are
+//! rarely created.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use crate::error::LabError;
 
-/// Runs `command` to completion with `input` on stdin and returns its stdout. Errors include the command line and stderr.
+/// Runs `command` to completion with `input` on stdin and returns its stdout. Errors include the
+/// command line and stderr.
 pub(crate) fn run(command: &mut Command, input: &str) -> Result<String, LabError> {
     let line = command_line(command);
     let mut child = command

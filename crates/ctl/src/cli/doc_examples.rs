@@ -15,8 +15,8 @@ const CLI_REFERENCE: &str = "docs/reference/swarmctl.md";
 const COMMAND_PREFIX: &str = "swarmctl ";
 /// Shell operators that terminate a command.
 const SHELL_OPERATORS: [&str; 6] = ["|", "||", "&&", ">", "<", "2>&1"];
-/// Errors allowed in inline code, which may mention a command without its arguments. Code blocks must be complete
-/// because readers copy them.
+/// Errors allowed in inline code, which may mention a command without its arguments. Code blocks
+/// must be complete because readers copy them.
 const INCOMPLETE_COMMAND_ERRORS: [ErrorKind; 3] = [
     ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
     ErrorKind::MissingRequiredArgument,
@@ -72,7 +72,8 @@ fn extract_commands(line: &str) -> Vec<Vec<String>> {
     commands
 }
 
-/// Splits the command at the start of `line` into arguments. A command in parentheses extends to the closing parenthesis.
+/// Splits the command at the start of `line` into arguments. A command in parentheses extends to
+/// the closing parenthesis.
 fn split_command(line: &str, in_parens: bool) -> Vec<String> {
     let line = if in_parens { line.split(')').next().unwrap_or_default() } else { line };
     let tokens = shlex::split(line).unwrap_or_else(|| panic!("invalid shell syntax: {line}"));

@@ -1,6 +1,7 @@
 //! Layout of `swarmctl --help`: top-level commands grouped by purpose, and usage examples.
 //!
-//! clap lists subcommands under a single heading, so the groups are rendered into the help template.
+//! clap lists subcommands under a single heading, so the groups are rendered into the help
+//! template.
 
 use clap::Command;
 use clap::builder::StyledStr;
@@ -62,7 +63,8 @@ pub fn summary(command: &Command) -> String {
     command.get_about().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Appends examples to the help of `command` and its subcommands. `path` is the command's name without `swarmctl`.
+/// Appends examples to the help of `command` and its subcommands. `path` is the command's name
+/// without `swarmctl`.
 fn with_examples(mut command: Command, path: &str) -> Command {
     if let Some((_, examples)) = EXAMPLES.iter().find(|(name, _)| *name == path) {
         let header = command.get_styles().get_header();

@@ -1,4 +1,5 @@
-//! Generates `docs/reference/swarmctl.md` from the command definitions, and tests that the file is up to date.
+//! Generates `docs/reference/swarmctl.md` from the command definitions, and tests that the file is
+//! up to date.
 
 use clap::Command;
 use expect_test::expect_file;
@@ -36,7 +37,8 @@ fn render() -> String {
     page
 }
 
-/// Renders the help of `command` and its subcommands. `parent` is the full name of the parent command.
+/// Renders the help of `command` and its subcommands. `parent` is the full name of the parent
+/// command.
 fn render_section(root: &Command, command: &Command, parent: &str) -> String {
     let name = format!("{parent} {}", command.get_name());
     if parent != "swarmctl"

@@ -8,8 +8,8 @@ use swarm_rpc::ListNodesRequest;
 use crate::client::{Client, call};
 use crate::output;
 
-/// Runs `request` on every ready node and returns the responses with their hostnames. Failures and nodes that are
-/// down are printed as warnings, unless all requests fail.
+/// Runs `request` on every ready node and returns the responses with their hostnames. Failures and
+/// nodes that are down are printed as warnings, unless all requests fail.
 pub async fn query_all_nodes<T>(
     client: &Client,
     request: impl AsyncFn(&Engine) -> Result<T, EngineError>,
@@ -45,7 +45,8 @@ pub async fn query_all_nodes<T>(
     Ok(responses)
 }
 
-/// Runs `action` on every node and prints each node's result as it arrives. Fails if it failed on any node or a node is down.
+/// Runs `action` on every node and prints each node's result as it arrives. Fails if it failed on
+/// any node or a node is down.
 pub async fn apply_to_all_nodes(
     client: &Client,
     action: impl AsyncFn(&Engine) -> Result<String>,

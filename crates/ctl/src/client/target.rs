@@ -11,7 +11,8 @@ use swarm_client::endpoint::Endpoint;
 /// Global options that select the daemon.
 #[derive(Args, Clone, Debug, Default)]
 pub struct DaemonTarget {
-    /// Daemon to connect to (unix:///PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST) [env: SWARM_HOST]
+    /// Daemon to connect to (unix:///PATH, tcp://HOST[:PORT] or ssh://[USER@]HOST) [env:
+    /// SWARM_HOST]
     #[arg(short = 'H', long, value_name = "HOST", conflicts_with = "context")]
     host: Option<String>,
     /// Context to connect with (see 'swarmctl context') [env: SWARM_CONTEXT]

@@ -1,4 +1,5 @@
-//! `swarmctl acme`: manages the account with which the cluster obtains certificates, and its DNS providers.
+//! `swarmctl acme`: manages the account with which the cluster obtains certificates, and its DNS
+//! providers.
 
 mod dns;
 mod enable;

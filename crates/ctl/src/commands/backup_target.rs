@@ -1,4 +1,5 @@
-//! `swarmctl backup-target`: manages the locations that store the backups of volumes and cluster snapshots.
+//! `swarmctl backup-target`: manages the locations that store the backups of volumes and cluster
+//! snapshots.
 
 mod create;
 mod env;

@@ -1,5 +1,5 @@
-//! Cluster and membership commands under `swarmctl cluster` (alias `swarmctl swarm`). The commands in [`ClusterCommand`]
-//! are also available at the top level, such as `swarmctl init`.
+//! Cluster and membership commands under `swarmctl cluster` (alias `swarmctl swarm`). The commands
+//! in [`ClusterCommand`] are also available at the top level, such as `swarmctl init`.
 
 mod ca;
 mod doctor;

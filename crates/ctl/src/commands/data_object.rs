@@ -93,7 +93,8 @@ impl RolloutFlags {
     }
 }
 
-/// Returns the rows of the objects that match the label filters, sorted by name. `extend` adds fields after the name.
+/// Returns the rows of the objects that match the label filters, sorted by name. `extend` adds
+/// fields after the name.
 pub fn rows<T: Stored>(
     mut objects: Vec<T>,
     filters: &FilterSet,

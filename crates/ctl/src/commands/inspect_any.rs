@@ -91,7 +91,8 @@ impl InspectFlags {
     }
 }
 
-/// Returns whether the object does not exist, or cannot be looked up because this node is not a manager.
+/// Returns whether the object does not exist, or cannot be looked up because this node is not a
+/// manager.
 fn is_absent(error: &anyhow::Error) -> bool {
     [StatusCode::NOT_FOUND, StatusCode::SERVICE_UNAVAILABLE]
         .into_iter()

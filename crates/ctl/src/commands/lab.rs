@@ -1,4 +1,5 @@
-//! `swarmctl lab`: a multi-node test cluster on one machine. The lab crate starts the hosts; this module forms the cluster.
+//! `swarmctl lab`: a multi-node test cluster on one machine. The lab crate starts the hosts; this
+//! module forms the cluster.
 
 mod cluster;
 mod down;

@@ -1,4 +1,5 @@
-//! `swarmctl manual`: generates a man page for each command from its help text, for inclusion in packages.
+//! `swarmctl manual`: generates a man page for each command from its help text, for inclusion in
+//! packages.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -30,7 +31,8 @@ impl ManualFlags {
     }
 }
 
-/// Writes the pages for `command` and its subcommands. `parent` is the page referenced under SEE ALSO.
+/// Writes the pages for `command` and its subcommands. `parent` is the page referenced under SEE
+/// ALSO.
 fn write_pages(command: &Command, parent: Option<&str>, dir: &Path) -> io::Result<()> {
     let page = Man::new(command.clone()).source(SOURCE).manual(MANUAL_TITLE);
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());

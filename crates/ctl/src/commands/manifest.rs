@@ -1,5 +1,5 @@
-//! `swarmctl manifest`: manages multi-platform manifest lists, as in Docker. Lists are kept in the image store of the
-//! connected node.
+//! `swarmctl manifest`: manages multi-platform manifest lists, as in Docker. Lists are kept in the
+//! image store of the connected node.
 
 mod annotate;
 mod create;

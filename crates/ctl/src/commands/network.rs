@@ -1,7 +1,7 @@
 //! `swarmctl network`: manages swarm-scoped and node-local networks.
 //!
-//! The commands that Docker also has use the Engine API, which combines both scopes. The others apply only to swarm-scoped
-//! networks and use gRPC.
+//! The commands that Docker also has use the Engine API, which combines both scopes. The others
+//! apply only to swarm-scoped networks and use gRPC.
 
 mod connect;
 mod create;

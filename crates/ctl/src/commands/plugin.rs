@@ -74,7 +74,8 @@ struct NodeSelection {
 }
 
 impl NodeSelection {
-    /// Runs `action` on the selected nodes. Prints the outcome per node for all nodes, and `summary` for a single node.
+    /// Runs `action` on the selected nodes. Prints the outcome per node for all nodes, and
+    /// `summary` for a single node.
     async fn apply(
         &self,
         client: &Client,
@@ -92,8 +93,9 @@ impl NodeSelection {
         Ok(())
     }
 
-    /// Describes the result of a request. With `--all-nodes`, a node that is already in the requested state, which the engine
-    /// reports with `status`, is not an error, so that the command can be repeated.
+    /// Describes the result of a request. With `--all-nodes`, a node that is already in the
+    /// requested state, which the engine reports with `status`, is not an error, so that the
+    /// command can be repeated.
     fn outcome(
         &self,
         result: Result<(), EngineError>,

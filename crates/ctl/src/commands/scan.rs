@@ -59,7 +59,8 @@ async fn disable(client: &Client) -> Result<()> {
     Ok(output::line("Image scanning is disabled.")?)
 }
 
-/// Converts the result of a call that is not retried, because it may take minutes and depends on the files of one leader.
+/// Converts the result of a call that is not retried, because it may take minutes and depends on
+/// the files of one leader.
 async fn into_response<T>(client: &Client, result: Result<Response<T>, Status>) -> Result<T> {
     match result {
         Ok(response) => Ok(response.into_inner()),

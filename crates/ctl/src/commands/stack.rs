@@ -1,4 +1,5 @@
-//! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs with its namespace label.
+//! `swarmctl stack`: manages stacks. A stack is the set of services, networks, secrets and configs
+//! with its namespace label.
 
 mod change;
 mod config;
@@ -70,7 +71,8 @@ pub enum StackCommand {
     Services(services::ServicesFlags),
     /// Pause following a repository
     Suspend(sync::StopFlags),
-    /// Deploy the latest commit of a followed stack now, even if it was already applied or has failed
+    /// Deploy the latest commit of a followed stack now, even if it was already applied or has
+    /// failed
     Sync(sync::SyncFlags),
     /// Stop following a repository, and leave the stack running
     Unfollow(sync::StopFlags),

@@ -1,6 +1,7 @@
 //! `swarmctl ui`: serves the web UI locally for the current user.
 //!
-//! The UI uses the same daemon connection as other commands, so it works wherever they do and has the same permissions.
+//! The UI uses the same daemon connection as other commands, so it works wherever they do and has
+//! the same permissions.
 
 use std::convert::Infallible;
 use std::io::{self, Write};
@@ -76,7 +77,8 @@ impl UiFlags {
              stop the server.",
         );
 
-        // The file must exist until the browser has read it. Without a browser, the printed link is enough.
+        // The file must exist until the browser has read it. Without a browser, the printed link is
+        // enough.
         let _redirect = if self.no_open { None } else { open_browser(&url).ok() };
 
         tokio::select! {
@@ -101,7 +103,8 @@ async fn serve(server: &Server, listener: &TcpListener) -> Infallible {
     }
 }
 
-/// Returns the name displayed for a user that is not an API client: the daemon endpoint, which determines the permissions.
+/// Returns the name displayed for a user that is not an API client: the daemon endpoint, which
+/// determines the permissions.
 fn user_name(endpoints: &Endpoints) -> String {
     match endpoints.endpoints.first() {
         Some(Endpoint::Unix(_)) | None => "this host".to_owned(),
@@ -109,8 +112,8 @@ fn user_name(endpoints: &Endpoints) -> String {
     }
 }
 
-/// Opens the login link in the user's browser. Other users can read the arguments of a process, so the browser gets the path of
-/// a private file (mode 0600) that redirects to the link.
+/// Opens the login link in the user's browser. Other users can read the arguments of a process, so
+/// the browser gets the path of a private file (mode 0600) that redirects to the link.
 fn open_browser(url: &str) -> io::Result<NamedTempFile> {
     let mut redirect =
         tempfile::Builder::new().prefix("swarmctl-ui-").suffix(".html").tempfile()?;

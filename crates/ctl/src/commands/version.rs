@@ -23,7 +23,8 @@ pub struct VersionFlags {
 }
 
 impl VersionFlags {
-    /// Prints the client and daemon versions. The client version is printed even if the daemon is unreachable.
+    /// Prints the client and daemon versions. The client version is printed even if the daemon is
+    /// unreachable.
     pub async fn run(self, target: &DaemonTarget) -> Result<()> {
         let Some(format) = self.format.parse()? else {
             output::line(format_args!("swarmctl {VERSION}"))?;

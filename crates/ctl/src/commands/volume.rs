@@ -1,4 +1,5 @@
-//! `swarmctl volume`: manages the volumes of nodes, and moves, backs up and restores managed volumes.
+//! `swarmctl volume`: manages the volumes of nodes, and moves, backs up and restores managed
+//! volumes.
 
 mod abandon;
 mod backup;

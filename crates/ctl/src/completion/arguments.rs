@@ -9,9 +9,11 @@ use clap_complete::{ArgValueCompleter, CompletionCandidate, PathCompleter};
 use super::names::{self, Kind};
 use crate::client::target::DaemonTarget;
 
-/// Commands that take new names as positional arguments. Their flags still refer to existing objects.
+/// Commands that take new names as positional arguments. Their flags still refer to existing
+/// objects.
 const CREATE_COMMANDS: [&str; 2] = ["create", "import"];
-/// Command that gets no completers, because its node arguments name lab hosts rather than objects known to a daemon.
+/// Command that gets no completers, because its node arguments name lab hosts rather than objects
+/// known to a daemon.
 const LAB_COMMAND: &str = "lab";
 
 /// Adds completers that fetch object names from the daemon selected by `target`.
@@ -147,7 +149,8 @@ fn listed_kinds(parent: &str, name: &str) -> &'static [Kind] {
     }
 }
 
-/// Returns the filter keys of `arg` and the fixed values of each key. The values are parsed from the key's help text.
+/// Returns the filter keys of `arg` and the fixed values of each key. The values are parsed from
+/// the key's help text.
 fn filter_keys(arg: &Arg) -> Vec<(String, Vec<String>)> {
     let mut keys = Vec::new();
     for key in arg.get_value_parser().possible_values().into_iter().flatten() {

@@ -18,8 +18,8 @@ pub struct CommandLine {
 }
 
 impl CommandLine {
-    /// Parses a script's arguments: the shell name, followed by the command-line arguments or, for Bash, the word-break
-    /// characters and the raw line.
+    /// Parses a script's arguments: the shell name, followed by the command-line arguments or, for
+    /// Bash, the word-break characters and the raw line.
     pub fn parse(request: &[OsString]) -> Option<(ShellKind, Self)> {
         let (shell, rest) = request.split_first()?;
         match (shell.to_str()?, rest) {

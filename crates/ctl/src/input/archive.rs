@@ -67,8 +67,8 @@ async fn write_body(
     writer.flush().await.context("failed to write archive")
 }
 
-/// Streams a file, or stdin if `None`, as a request body. After the request, the receiver yields the result of reading
-/// the input.
+/// Streams a file, or stdin if `None`, as a request body. After the request, the receiver yields
+/// the result of reading the input.
 pub fn upload_body(file: Option<&Path>) -> Result<(Body, oneshot::Receiver<io::Result<()>>)> {
     let mut source: Box<dyn Read + Send> = match file {
         Some(path) => {
@@ -100,7 +100,8 @@ fn send_chunks(source: &mut dyn Read, sender: &mpsc::Sender<io::Result<Bytes>>) 
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_SIZE);
         source.take(CHUNK_SIZE as u64).read_to_end(&mut chunk)?;
-        // A closed channel means that the engine rejected the request; its response contains the error.
+        // A closed channel means that the engine rejected the request; its response contains the
+        // error.
         if chunk.is_empty() || sender.blocking_send(Ok(chunk.into())).is_err() {
             return Ok(());
         }

@@ -10,7 +10,8 @@ use swarm_spec::filter::{Filter, FilterKey};
 /// Filter keys of the `prune` commands.
 pub const PRUNE_KEYS: FilterKeys = FilterKeys(&[("label", &[]), ("label!", &[]), ("until", &[])]);
 
-/// Value parser for a command's filters. Rejects unknown keys and values, listing the allowed alternatives.
+/// Value parser for a command's filters. Rejects unknown keys and values, listing the allowed
+/// alternatives.
 #[derive(Clone, Copy, Debug)]
 pub struct FilterKeys(pub &'static [FilterKey<'static>]);
 

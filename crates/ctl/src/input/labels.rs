@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 
-/// Parses `key=value` pairs. A bare key has an empty value, and the last duplicate takes precedence.
+/// Parses `key=value` pairs. A bare key has an empty value, and the last duplicate takes
+/// precedence.
 pub fn parse(flags: &[String]) -> Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for flag in flags {

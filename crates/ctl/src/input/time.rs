@@ -15,8 +15,8 @@ pub fn parse_since(text: &str, now: SystemTime) -> Result<Timestamp> {
     })
 }
 
-/// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine decimals. Returns an
-/// empty string for `None`.
+/// Parses a time like [`parse_since`] and formats it for the Docker API, as Unix seconds with nine
+/// decimals. Returns an empty string for `None`.
 pub fn to_docker_timestamp(text: Option<&str>, now: SystemTime) -> Result<String> {
     let Some(text) = text else { return Ok(String::new()) };
     let time = parse_since(text, now)?;

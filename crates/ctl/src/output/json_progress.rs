@@ -1,4 +1,5 @@
-//! Displays the JSON progress stream of image operations. On a terminal, each layer's line is updated in place.
+//! Displays the JSON progress stream of image operations. On a terminal, each layer's line is
+//! updated in place.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -56,7 +57,8 @@ pub fn from_image_error(error: ImageError) -> anyhow::Error {
     }
 }
 
-/// Displays the progress stream until EOF and returns its `aux` messages. Fails if the stream reports an error.
+/// Displays the progress stream until EOF and returns its `aux` messages. Fails if the stream
+/// reports an error.
 pub async fn display_progress(
     response: Response<Incoming>,
     output: ProgressOutput,
@@ -99,7 +101,8 @@ impl Renderer {
     fn render_message(&mut self, message: &ProgressMessage) -> String {
         if let Some(stream) = &message.stream {
             self.layers.clear();
-            // The daemon colors a build step's stderr red. Escaping would print those codes as text.
+            // The daemon colors a build step's stderr red. Escaping would print those codes as
+            // text.
             return escape_control(strip_stderr_color(stream)).into_owned();
         }
 
@@ -129,7 +132,8 @@ impl Renderer {
         format!("{line}\n")
     }
 
-    /// Returns the output that overwrites the line of layer `id`, or that appends a line if the layer is new.
+    /// Returns the output that overwrites the line of layer `id`, or that appends a line if the
+    /// layer is new.
     fn redraw(&mut self, id: &str, line: String, height: usize) -> String {
         let Some(index) = self.layers.iter().position(|(layer, _)| layer == id) else {
             self.layers.push((id.to_owned(), String::new()));

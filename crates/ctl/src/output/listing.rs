@@ -24,8 +24,8 @@ pub struct ListFlags {
 // Output options shared by all lists.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TableFlags {
-    /// Format output as "table", "json", "table TEMPLATE" or using a Go template (e.g., "{{.Name}}"; "{{json .}}" lists
-    /// the available fields)
+    /// Format output as "table", "json", "table TEMPLATE" or using a Go template (e.g.,
+    /// "{{.Name}}"; "{{json .}}" lists the available fields)
     #[arg(long, value_name = "TEMPLATE")]
     pub format: Option<String>,
     /// Print the output as one JSON or YAML document
@@ -34,7 +34,8 @@ pub struct TableFlags {
 }
 
 impl TableFlags {
-    /// Returns whether the output is the default human-readable table, which may be accompanied by extra text.
+    /// Returns whether the output is the default human-readable table, which may be accompanied by
+    /// extra text.
     pub fn is_default_table(&self) -> bool {
         self.output.is_none() && matches!(self.format.as_deref(), None | Some("" | "table"))
     }

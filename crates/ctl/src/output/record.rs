@@ -1,4 +1,5 @@
-//! Output records: table rows and documents whose fields users select by name in `--format` templates.
+//! Output records: table rows and documents whose fields users select by name in `--format`
+//! templates.
 
 use std::ops::Deref;
 

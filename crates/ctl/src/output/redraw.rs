@@ -32,7 +32,8 @@ impl StatusLines {
         self.is_terminal
     }
 
-    /// Prints `messages`, which are permanent, and replaces the status with `lines`, which are pairs of key and text.
+    /// Prints `messages`, which are permanent, and replaces the status with `lines`, which are
+    /// pairs of key and text.
     pub fn update(&mut self, messages: &[String], lines: Vec<(String, String)>) -> io::Result<()> {
         if self.is_terminal {
             let lines_drawn = std::mem::replace(&mut self.lines_drawn, lines.len());
@@ -61,7 +62,8 @@ pub fn bar(width: usize, done: usize, total: usize) -> String {
     format!("[{:<width$}]", shaft + tip)
 }
 
-/// Replaces the last `lines_drawn` lines with `messages`, which are permanent, and `lines`, which can be redrawn.
+/// Replaces the last `lines_drawn` lines with `messages`, which are permanent, and `lines`, which
+/// can be redrawn.
 pub fn redraw<'a>(
     lines_drawn: usize,
     messages: &[String],

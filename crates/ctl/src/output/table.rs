@@ -1,4 +1,5 @@
-//! Docker-style column alignment: minimum width 10, 3 spaces of padding, and no padding after the last column.
+//! Docker-style column alignment: minimum width 10, 3 spaces of padding, and no padding after the
+//! last column.
 
 /// Minimum column width, including padding.
 const MIN_WIDTH: usize = 10;

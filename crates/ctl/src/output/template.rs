@@ -1,5 +1,6 @@
-//! Go templates for `--format`, compatible with the Docker CLI. `swarm_template` parses and executes templates; this
-//! module adds data conversion, Docker's functions and Docker's handling of omitted fields.
+//! Go templates for `--format`, compatible with the Docker CLI. `swarm_template` parses and
+//! executes templates; this module adds data conversion, Docker's functions and Docker's handling
+//! of omitted fields.
 //!
 //! - `field`: field lookup.
 //! - `value`: conversion between JSON and template values.
@@ -14,13 +15,15 @@ use swarm_template::{self as template, Budget, Cause, Environment, Failure, Valu
 
 /// Template name used in error messages.
 const TEMPLATE_NAME: &str = "--format";
-/// Budget per object in bytes. Exceeds the needs of any real object while bounding the run time and the output.
+/// Budget per object in bytes. Exceeds the needs of any real object while bounding the run time and
+/// the output.
 const BUDGET_BYTES: usize = 64 << 20;
 
 /// Kind of data that a template is applied to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataKind {
-    /// A listing row, in which all fields are present. Fields that start with `_` are used only by tables.
+    /// A listing row, in which all fields are present. Fields that start with `_` are used only by
+    /// tables.
     Row,
     /// A complete object. Its JSON omits empty fields, but templates may still access them.
     Object,
@@ -49,7 +52,8 @@ impl Template {
         self.execute(&data, &ObjectEnvironment { kind: self.kind, labels })
     }
 
-    /// Renders the table header: each field is replaced by its column heading, and cell formatting functions are ignored.
+    /// Renders the table header: each field is replaced by its column heading, and cell formatting
+    /// functions are ignored.
     pub fn render_header(&self, heading: impl Fn(&str) -> String) -> Result<String> {
         self.execute(&Value::Nil, &HeaderEnvironment(heading))
     }
@@ -85,7 +89,8 @@ impl Environment for ObjectEnvironment<'_> {
     }
 }
 
-/// The environment for rendering a table header, with a function that returns the heading of a field.
+/// The environment for rendering a table header, with a function that returns the heading of a
+/// field.
 struct HeaderEnvironment<F>(F);
 
 impl<F: Fn(&str) -> String> Environment for HeaderEnvironment<F> {

@@ -45,7 +45,8 @@ impl Login {
         Ok(Self { password: RefCell::new(password), can_prompt })
     }
 
-    /// Logs in to all hosts. On a terminal, one login runs at a time, because `ssh` and sudo may prompt.
+    /// Logs in to all hosts. On a terminal, one login runs at a time, because `ssh` and sudo may
+    /// prompt.
     pub async fn connect_all(&self, destinations: &[Destination]) -> Vec<Result<Host>> {
         let is_interactive = stdin().is_terminal() || stderr().is_terminal();
         let concurrency = if is_interactive { 1 } else { MAX_CONCURRENT_LOGINS };

@@ -12,7 +12,8 @@ use crate::output::redraw::{StatusLines, bar};
 
 const BAR_WIDTH: usize = 20;
 
-/// Status lines of all hosts. Output errors are ignored, so that they cannot interrupt an installation.
+/// Status lines of all hosts. Output errors are ignored, so that they cannot interrupt an
+/// installation.
 pub struct Progress {
     display: RefCell<StatusLines>,
     /// Line of each unfinished host, by destination.

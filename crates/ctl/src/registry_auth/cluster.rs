@@ -18,7 +18,8 @@ pub async fn cluster_registry(client: &Client) -> Result<ClusterRegistry> {
     registry.context("no cluster registry exists: create one with 'swarmctl registry create'")
 }
 
-/// Adds a hint to the error for an image of Docker Hub that `build --push` would have pushed to the cluster registry.
+/// Adds a hint to the error for an image of Docker Hub that `build --push` would have pushed to the
+/// cluster registry.
 pub async fn suggest_cluster_registry(client: &Client, image: &str, error: Error) -> Error {
     let code = error.downcast_ref::<DaemonError>().map(|error| error.code);
     if code == Some(Code::InvalidArgument) || has_registry(image).unwrap_or(true) {
@@ -39,8 +40,8 @@ pub async fn suggest_cluster_registry(client: &Client, image: &str, error: Error
 pub struct RegistryRef(pub String);
 
 impl RegistryRef {
-    /// Returns `image` unchanged if it specifies a registry, and otherwise qualifies it with the cluster registry. Fails
-    /// if that registry does not exist.
+    /// Returns `image` unchanged if it specifies a registry, and otherwise qualifies it with the
+    /// cluster registry. Fails if that registry does not exist.
     pub async fn resolve(client: &Client, image: &str) -> Result<Self> {
         if has_registry(image)? {
             return Ok(Self(image.to_owned()));

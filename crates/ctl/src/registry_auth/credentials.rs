@@ -1,5 +1,5 @@
-//! Docker-compatible credential storage: `config.json` in `$DOCKER_CONFIG` or `~/.docker`, or the credential helpers
-//! configured in that file. Credentials are shared with the Docker CLI.
+//! Docker-compatible credential storage: `config.json` in `$DOCKER_CONFIG` or `~/.docker`, or the
+//! credential helpers configured in that file. Credentials are shared with the Docker CLI.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -230,8 +230,8 @@ fn get_from_helper(helper: &str, registry: &str) -> Result<Option<RegistryAuth>>
     }))
 }
 
-/// Runs a credential helper with `action` as its argument and `input` on stdin. Returns `None` if the helper has no
-/// matching credentials.
+/// Runs a credential helper with `action` as its argument and `input` on stdin. Returns `None` if
+/// the helper has no matching credentials.
 fn run_helper(helper: &str, action: &str, input: &str) -> Result<Option<String>> {
     let binary = format!("docker-credential-{helper}");
     let output = run_with_input(&binary, action, input)

@@ -16,7 +16,8 @@ pub struct LogoutFlags {
 }
 
 impl LogoutFlags {
-    /// Removes the user's stored credentials. Credentials stored with services in the cluster are not affected.
+    /// Removes the user's stored credentials. Credentials stored with services in the cluster are
+    /// not affected.
     pub async fn run(self) -> Result<()> {
         let registry = parse_host(&self.server)?;
         let name = registry.clone();

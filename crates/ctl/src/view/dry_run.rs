@@ -1,4 +1,5 @@
-//! Simulates changes on the managers and prints their effect on tasks, for `--dry-run` and `what-if`.
+//! Simulates changes on the managers and prints their effect on tasks, for `--dry-run` and
+//! `what-if`.
 
 use anyhow::Result;
 pub use swarm_rpc::simulate_change_request::Change;
@@ -55,7 +56,8 @@ fn row(slot: &SimulatedSlot) -> String {
 }
 
 fn format_summary(response: &SimulateChangeResponse) -> String {
-    // Count only tasks, which have names such as `web.1`. An entry without a dot describes a service that has no tasks.
+    // Count only tasks, which have names such as `web.1`. An entry without a dot describes a
+    // service that has no tasks.
     let slots = response.slots.iter().filter(|slot| slot.name.contains('.'));
     let (unplaced, placed): (Vec<_>, Vec<_>) = slots.partition(|slot| slot.node_after.is_empty());
     let unchanged = usize::try_from(response.unchanged).unwrap_or(usize::MAX);

@@ -16,8 +16,9 @@ use crate::output;
 // The `--timeout` option shared by all commands that wait for convergence.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq)]
 pub struct TimeoutFlag {
-    /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait times out after 5m
-    /// without progress. It always fails once the same task has failed three times
+    /// Maximum time to wait for the tasks to start (0s to wait indefinitely). By default, the wait
+    /// times out after 5m without progress. It always fails once the same task has failed three
+    /// times
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
 }
@@ -47,8 +48,8 @@ impl TimeoutFlag {
     }
 }
 
-/// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts the wait but does not
-/// cancel the operation.
+/// Waits for all `targets` to converge and returns the errors of any that fail. Ctrl-C interrupts
+/// the wait but does not cancel the operation.
 pub async fn wait(client: &Client, targets: Vec<WaitTarget>, options: WaitOptions) -> Result<()> {
     let first_service_id =
         targets.first().map(|target| target.service_id.clone()).unwrap_or_default();
@@ -114,7 +115,8 @@ fn timeout_error(tracked: &[Rollout], summary: &WaitError) -> Error {
     anyhow!("{summary} (the operation continues in the background):\n{}", errors.join("\n"))
 }
 
-/// Returns the errors of the failed services. If a single service was tracked and it succeeded, prints a confirmation.
+/// Returns the errors of the failed services. If a single service was tracked and it succeeded,
+/// prints a confirmation.
 fn report_results(tracked: &[Rollout], quiet: bool) -> Result<()> {
     if let [only] = tracked {
         match &only.progress.status {

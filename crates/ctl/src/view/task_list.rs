@@ -150,7 +150,8 @@ impl TaskTable<'_> {
             && filters.match_labels("label", labels)
     }
 
-    /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as history.
+    /// Builds the rows, sorted by name and then newest first. Older tasks of a slot are indented as
+    /// history.
     fn rows(&self, mut tasks: Vec<Task>) -> Vec<Record> {
         tasks.sort_by(|a, b| {
             natural_cmp(&a.slot_name(), &b.slot_name()).then_with(|| newest_first(a, b))

@@ -27,8 +27,9 @@ const UNKNOWN: &str = "--";
 // Options shared by the `stats` commands.
 #[derive(Args, Debug)]
 pub struct UsageFlags {
-    /// Also show the mean, maximum and trend since a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 3h).
-    /// History is retained for one day and is reset when the leader changes
+    /// Also show the mean, maximum and trend since a timestamp (e.g., 2026-01-02T15:04:05Z) or
+    /// relative time (e.g., 3h). History is retained for one day and is reset when the leader
+    /// changes
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     #[command(flatten)]
@@ -65,7 +66,8 @@ impl UsageFlags {
             Err(status) => return Err(client.status_to_error(status).await),
         };
 
-        // End the range at the newest sample, so that it follows the leader's clock instead of the local one.
+        // End the range at the newest sample, so that it follows the leader's clock instead of the
+        // local one.
         let samples = data.nodes.iter().chain(&data.services).flat_map(|series| &series.samples);
         let end_secs = samples.map(timestamp_secs).max().unwrap_or(0);
         let window = window.map(|window| i64::try_from(window.as_secs()).unwrap_or(i64::MAX));

@@ -20,7 +20,8 @@ impl Canvas {
         Ok(Self { terminal: init_terminal()?, events: Some(EventStream::new()) })
     }
 
-    /// Restores the terminal while `work` runs, so that it can read input, and then reinitializes it.
+    /// Restores the terminal while `work` runs, so that it can read input, and then reinitializes
+    /// it.
     pub async fn suspend<T>(&mut self, work: impl Future<Output = T>) -> io::Result<T> {
         self.events = None;
         restore();

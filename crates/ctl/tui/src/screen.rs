@@ -269,8 +269,8 @@ fn task_totals(cache: &Cache) -> (u64, u64) {
     (running, desired)
 }
 
-/// Distributes `total` lines among the panes according to their row counts. Each pane receives one title line. The
-/// `focused` pane has priority for the remaining lines.
+/// Distributes `total` lines among the panes according to their row counts. Each pane receives one
+/// title line. The `focused` pane has priority for the remaining lines.
 fn pane_heights(
     row_counts: [usize; Pane::ALL.len()],
     focused: Pane,

@@ -1,4 +1,5 @@
-//! Cluster state, built from manager updates. Performs no I/O; the caller provides the current time.
+//! Cluster state, built from manager updates. Performs no I/O; the caller provides the current
+//! time.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime};

@@ -1,4 +1,5 @@
-//! Resource usage of nodes, services and tasks, which is polled because it is not part of the watched state.
+//! Resource usage of nodes, services and tasks, which is polled because it is not part of the
+//! watched state.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -35,8 +36,8 @@ fn latest_samples(series: Vec<UsageSeries>) -> BTreeMap<String, UsageSample> {
     series.into_iter().filter_map(|mut series| Some((series.id, series.samples.pop()?))).collect()
 }
 
-/// Polls the usage. A failed request yields no samples, and polling continues. Tasks are included only if
-/// `has_all_tasks` is true, because their samples cannot be filtered.
+/// Polls the usage. A failed request yields no samples, and polling continues. Tasks are included
+/// only if `has_all_tasks` is true, because their samples cannot be filtered.
 pub fn poll(
     connection: Connection,
     has_all_tasks: &Cell<Option<bool>>,

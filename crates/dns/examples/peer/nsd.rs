@@ -22,10 +22,11 @@ pub struct Nsd {
 }
 
 impl Nsd {
-    /// Starts NSD with a single server process that inherits the CPU affinity of the calling thread. Returns `None` if
-    /// NSD is not installed.
+    /// Starts NSD with a single server process that inherits the CPU affinity of the calling
+    /// thread. Returns `None` if NSD is not installed.
     pub fn start(dir: &Path, records: &[(String, Ipv4Addr)]) -> io::Result<Option<Self>> {
-        // Pick a free port. The socket is closed immediately; assume that the port is not reused before NSD binds it.
+        // Pick a free port. The socket is closed immediately; assume that the port is not reused
+        // before NSD binds it.
         let address = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         fs::write(dir.join("zone"), zone_file(records))?;
         let config = dir.join("nsd.conf");
@@ -62,7 +63,8 @@ impl Nsd {
 
 impl Drop for Nsd {
     fn drop(&mut self) {
-        // NSD terminates its child processes only if it receives SIGTERM, so SIGKILL would leave them running.
+        // NSD terminates its child processes only if it receives SIGTERM, so SIGKILL would leave
+        // them running.
         let process = Pid::from_raw(self.process.id().cast_signed());
         let _ = kill(process, Signal::SIGTERM).map(|()| self.process.wait());
     }

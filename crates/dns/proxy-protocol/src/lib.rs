@@ -1,6 +1,7 @@
-//! TCP proxy for published ports on services that need the original client address. The agent redirects clients to the
-//! proxy, which connects to the container, sends a PROXY protocol v2 header, and then copies data in both directions.
-//! The `slots` module limits the number of connections.
+//! TCP proxy for published ports on services that need the original client address. The agent
+//! redirects clients to the proxy, which connects to the container, sends a PROXY protocol v2
+//! header, and then copies data in both directions. The `slots` module limits the number of
+//! connections.
 #![forbid(unsafe_code)]
 
 mod slots;
@@ -45,8 +46,8 @@ pub struct Relay {
     pub published: SocketAddrV4,
 }
 
-/// Accepts connections until `stop` is canceled, then waits for open connections to close. Dropping the future aborts
-/// all connections. `netns` is the container's network namespace.
+/// Accepts connections until `stop` is canceled, then waits for open connections to close. Dropping
+/// the future aborts all connections. `netns` is the container's network namespace.
 pub async fn serve_relay(
     listener: std::net::TcpListener,
     netns: OwnedFd,

@@ -1,5 +1,6 @@
-//! Per-port connection limit. Idle clients cannot lock out new ones: when all slots are in use, the longest-idle
-//! connection is evicted, starting with the source address that has the most connections.
+//! Per-port connection limit. Idle clients cannot lock out new ones: when all slots are in use, the
+//! longest-idle connection is evicted, starting with the source address that has the most
+//! connections.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -10,11 +11,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of concurrent connections per port. The same process serves DNS for all containers and must not run
-/// out of file descriptors.
+/// Maximum number of concurrent connections per port. The same process serves DNS for all
+/// containers and must not run out of file descriptors.
 pub(super) const MAX_CONNECTIONS: usize = if cfg!(test) { 64 } else { 4096 };
-/// Fair share of connections per source address. Above this limit, even active connections can be evicted in favor of
-/// other addresses.
+/// Fair share of connections per source address. Above this limit, even active connections can be
+/// evicted in favor of other addresses.
 const FAIR_SHARE: usize = MAX_CONNECTIONS / 4;
 /// Period of inactivity after which a connection is considered idle.
 const IDLE_THRESHOLD: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(10) };
@@ -61,7 +62,8 @@ impl Slots {
         Self { created_at: Instant::now(), table: Arc::default() }
     }
 
-    /// Acquires a slot for a connection from `client_ip`. Returns `None` if all slots are in use and none can be evicted.
+    /// Acquires a slot for a connection from `client_ip`. Returns `None` if all slots are in use
+    /// and none can be evicted.
     pub fn acquire(&self, client_ip: Ipv4Addr) -> Option<Slot> {
         let now = self.elapsed_ms();
         let mut table = self.table.lock();

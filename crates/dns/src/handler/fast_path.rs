@@ -1,6 +1,6 @@
-//! Fast path for the most common queries: plain A and AAAA lookups without options. Skipping the full decoder saves most
-//! of the resolver's user-space CPU time. Responses are byte-for-byte identical to the slow path in
-//! [`handler`](mod@crate::handler).
+//! Fast path for the most common queries: plain A and AAAA lookups without options. Skipping the
+//! full decoder saves most of the resolver's user-space CPU time. Responses are byte-for-byte
+//! identical to the slow path in [`handler`](mod@crate::handler).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use crate::lookup::{LookupResult, lookup};
 use crate::message::{HEADER_BYTES, ID_BYTES, RESPONSE_BIT, question};
 use crate::zone::Zone;
 
-/// Maximum UDP response size accepted by all clients (RFC 1035 §4.2.1). Larger responses use the slow path.
+/// Maximum UDP response size accepted by all clients (RFC 1035 §4.2.1). Larger responses use the
+/// slow path.
 const MAX_REPLY_SIZE: usize = 512;
 
 /// Expected header section counts: one question and no records.
@@ -26,7 +27,8 @@ const RECURSION_AVAILABLE: u8 = 0x80;
 /// Compression pointer to the question name (RFC 1035 §4.1.4).
 const QNAME_POINTER: [u8; 2] = [0xc0, HEADER_BYTES as u8];
 
-/// Builds the response. Returns `None` if the query is not eligible for the fast path or the name is unknown.
+/// Builds the response. Returns `None` if the query is not eligible for the fast path or the name
+/// is unknown.
 pub(crate) fn try_reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -> Option<Vec<u8>> {
     let (header, body) = query.split_first_chunk::<HEADER_BYTES>()?;
     let [_, _, flags, more_flags, section_counts @ ..] = *header;
@@ -71,7 +73,8 @@ pub(crate) fn try_reply(query: &[u8], zones: &[Arc<Zone>], rng: &mut impl Rng) -
     (reply.len() <= MAX_REPLY_SIZE).then_some(reply)
 }
 
-/// Decodes a name to its dotted form. Returns `None` if a label contains characters that require escaping.
+/// Decodes a name to its dotted form. Returns `None` if a label contains characters that require
+/// escaping.
 fn decode_name(labels: &[u8]) -> Option<String> {
     let mut name = String::with_capacity(labels.len());
     let mut rest = labels;

@@ -182,8 +182,9 @@ fn fast_path_matches_slow_path() {
             }
         }
     }
-    // The fast path handles 7 names with 2 record types (A and AAAA), each with and without RD. For `tasks.web`, it
-    // handles only the 2 AAAA queries, because the A records do not fit in the response.
+    // The fast path handles 7 names with 2 record types (A and AAAA), each with and without RD. For
+    // `tasks.web`, it handles only the 2 AAAA queries, because the A records do not fit in the
+    // response.
     assert_eq!(fast_path_hits, 7 * 2 * 2 + 2);
 }
 

@@ -1,4 +1,5 @@
-//! Batched UDP I/O using `recvmmsg` and `sendmmsg`. System call overhead is a large part of the cost of a small response.
+//! Batched UDP I/O using `recvmmsg` and `sendmmsg`. System call overhead is a large part of the
+//! cost of a small response.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -9,15 +10,16 @@ use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, sendmm
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Maximum number of queries received per batch. Batching adds less than 0.1 ms of latency, and a client with several
-/// pending queries is woken only once.
+/// Maximum number of queries received per batch. Batching adds less than 0.1 ms of latency, and a
+/// client with several pending queries is woken only once.
 pub(super) const BATCH_SIZE: usize = 32;
 
 /// Maximum UDP query size in bytes. Larger queries are truncated and then rejected as malformed.
 const MAX_QUERY_SIZE: usize = 4096;
 
 thread_local! {
-    /// Receive buffers. Allocated per thread rather than per container, because the number of containers can be large.
+    /// Receive buffers. Allocated per thread rather than per container, because the number of
+    /// containers can be large.
     static BUFFERS: RefCell<Vec<u8>> = RefCell::new(vec![0; BATCH_SIZE * MAX_QUERY_SIZE]);
 }
 
@@ -57,8 +59,8 @@ fn to_socket_addr(storage: SockaddrStorage) -> Option<SocketAddr> {
     v4.or_else(|| storage.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into())))
 }
 
-/// Sends multiple responses in a single system call and returns the number sent. Leaves a single response for the caller
-/// to send.
+/// Sends multiple responses in a single system call and returns the number sent. Leaves a single
+/// response for the caller to send.
 pub(super) fn send_batch(socket: &UdpSocket, replies: &[(Vec<u8>, SocketAddr)]) -> usize {
     if replies.len() < 2 {
         return 0;

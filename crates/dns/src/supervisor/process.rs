@@ -10,7 +10,8 @@ use swarm_supervisor::{BinaryId, Client, Supervisor, is_disconnected, socket_dir
 use crate::protocol::{Request, Status, WorkerSpec};
 use crate::{Zone, ZoneChange};
 
-/// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the listener and network namespace of a relay.
+/// File descriptors for a worker: the UDP and TCP sockets of a resolver, or the listener and
+/// network namespace of a relay.
 pub type Sockets = [OwnedFd; 2];
 
 /// A zone with its version and most recent update.
@@ -32,7 +33,8 @@ pub(super) struct Process {
     pub workers: BTreeMap<String, WorkerSpec>,
 }
 
-/// Connects to all servers with a control socket in `dir`. There is normally one, or two during an upgrade.
+/// Connects to all servers with a control socket in `dir`. There is normally one, or two during an
+/// upgrade.
 pub(super) fn find_processes(dir: &Path, supervisor: &Supervisor) -> io::Result<Vec<Process>> {
     let mut processes = Vec::new();
     for path in socket_dir::list(dir)? {
@@ -62,7 +64,8 @@ impl Process {
         Ok(Self { client, binary_id, zone_versions, workers })
     }
 
-    /// Starts a server with a unique control socket in `dir`, because an outdated server may still be running.
+    /// Starts a server with a unique control socket in `dir`, because an outdated server may still
+    /// be running.
     pub fn start(dir: &Path, supervisor: &mut Supervisor) -> io::Result<Self> {
         let path = socket_dir::path(dir, rand::random());
         Self::new(supervisor.start(&path)?)
@@ -130,8 +133,8 @@ impl Process {
             .map_err(|_| io::Error::other("swarmd-dns did not return the expected sockets"))
     }
 
-    /// Stops a worker. If `immediate` is set, its in-flight queries are dropped. Otherwise they are completed, which
-    /// allows a handover to another process.
+    /// Stops a worker. If `immediate` is set, its in-flight queries are dropped. Otherwise they are
+    /// completed, which allows a handover to another process.
     pub fn stop_worker(&mut self, name: &str, immediate: bool) -> io::Result<()> {
         self.client.call(&Request::StopWorker { task: name.to_owned(), now: immediate }, &[])?;
         self.workers.remove(name);

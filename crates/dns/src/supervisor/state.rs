@@ -1,8 +1,10 @@
-//! Reconciles the desired zones and tasks with the running `swarmd-dns` processes. All functions are blocking.
+//! Reconciles the desired zones and tasks with the running `swarmd-dns` processes. All functions
+//! are blocking.
 //!
-//! Container queries are never dropped. The daemon keeps a duplicate of each socket, so if the server dies, queries are
-//! buffered until its replacement reads them. After an upgrade, the old server keeps serving a task until all of the
-//! task's zones are loaded; the new server then takes over the same sockets.
+//! Container queries are never dropped. The daemon keeps a duplicate of each socket, so if the
+//! server dies, queries are buffered until its replacement reads them. After an upgrade, the old
+//! server keeps serving a task until all of the task's zones are loaded; the new server then takes
+//! over the same sockets.
 
 use std::collections::HashMap;
 use std::io;
@@ -34,7 +36,8 @@ pub(super) struct SupervisorState {
     supervisor: Supervisor,
     /// Directory that contains the control sockets.
     dir: PathBuf,
-    /// Identity of the current server binary. A server running this binary replaces servers that run any other.
+    /// Identity of the current server binary. A server running this binary replaces servers that
+    /// run any other.
     binary_id: BinaryId,
     processes: Vec<Process>,
     /// Zones by network ID.
@@ -171,8 +174,8 @@ impl SupervisorState {
         Ok(HealthCheck { restarted: std::mem::take(&mut self.restarted), needs_sockets })
     }
 
-    /// Rediscovers the running servers and reloads their state. If a server has dropped a worker, the worker's sockets
-    /// are marked as lost.
+    /// Rediscovers the running servers and reloads their state. If a server has dropped a worker,
+    /// the worker's sockets are marked as lost.
     fn rediscover(&mut self) -> io::Result<()> {
         // After a failure, a slow server must remain known, or a second one would be started.
         let found = find_processes(&self.dir, &self.supervisor)?;
@@ -253,8 +256,8 @@ impl SupervisorState {
         Ok(self.processes.len() - 1)
     }
 
-    /// Sends the zones and workers to `current`, takes over workers from outdated servers, and stops workers that are no
-    /// longer needed.
+    /// Sends the zones and workers to `current`, takes over workers from outdated servers, and
+    /// stops workers that are no longer needed.
     fn push_state_to(&mut self, current: &mut Process) -> io::Result<()> {
         for (network, entry) in &mut self.zones {
             if current.zone_versions.get(network) != Some(&entry.version) {

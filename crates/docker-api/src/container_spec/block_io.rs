@@ -7,7 +7,8 @@ use swarm_engine::{DeviceLimit, LimitKind};
 use crate::error::Result;
 use crate::fields::Fields;
 
-/// The `HostConfig` key of each kind of limit, with the feature and the setting that Docker's warning names.
+/// The `HostConfig` key of each kind of limit, with the feature and the setting that Docker's
+/// warning names.
 const KINDS: [(LimitKind, &str, &str, &str); 5] = [
     (LimitKind::Weight, "BlkioWeightDevice", "Block I/O weight_device", "Weight-device"),
     (

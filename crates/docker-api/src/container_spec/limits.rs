@@ -44,7 +44,8 @@ fn parse_ulimit(mut limit: Fields) -> Result<Ulimit> {
     })
 }
 
-/// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means unspecified.
+/// Parses resource limits, using `current` for any that are not specified. As in Docker, 0 means
+/// unspecified.
 pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<Resources> {
     resource_ranges::validate(host_config)?;
 
@@ -59,7 +60,8 @@ pub fn parse_resources(host_config: &mut Fields, current: Resources) -> Result<R
         .map(|weight| u16::try_from(weight).unwrap_or(u16::MAX));
     let limits = Resources {
         swappiness: non_negative(swappiness).or(current.swappiness),
-        // A negative value converts to more CPUs than any host has, so it is rejected as out of range.
+        // A negative value converts to more CPUs than any host has, so it is rejected as out of
+        // range.
         nano_cpus: nonzero(host_config, "NanoCpus")?.map(i64::cast_unsigned).or(current.nano_cpus),
         cpu_shares: positive(host_config, "CpuShares")?.or(current.cpu_shares),
         cpu_quota: nonzero(host_config, "CpuQuota")?.or(current.cpu_quota),

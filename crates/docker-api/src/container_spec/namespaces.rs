@@ -78,7 +78,8 @@ pub(super) fn has_custom_hostname(spec: &ContainerSpec) -> bool {
     spec.hostname.as_deref().is_some_and(|name| !is_default_hostname(name))
 }
 
-/// Returns whether `name` is a short container ID or the host's name, which inspect reports if no hostname was requested.
+/// Returns whether `name` is a short container ID or the host's name, which inspect reports if no
+/// hostname was requested.
 fn is_default_hostname(name: &str) -> bool {
     const SHORT_ID_LEN: usize = 12;
     if name.len() == SHORT_ID_LEN && name.bytes().all(|byte| byte.is_ascii_hexdigit()) {

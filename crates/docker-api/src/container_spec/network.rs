@@ -94,7 +94,8 @@ fn put_primary_network_first(endpoints: &mut Vec<(String, Endpoint)>, mode: Stri
             let (_, endpoint) = endpoints.remove(index);
             endpoints.insert(0, (primary, endpoint));
         }
-        // The client listed its networks only in `EndpointsConfig`, so do not add the default bridge.
+        // The client listed its networks only in `EndpointsConfig`, so do not add the default
+        // bridge.
         None if is_default && !endpoints.is_empty() => {}
         None => endpoints.insert(0, (primary, Endpoint::default())),
     }
@@ -193,7 +194,8 @@ pub fn parse_endpoint(mut config: Fields) -> Result<Endpoint> {
     })
 }
 
-/// Parses the driver options that configure an endpoint's interface. As in Docker, other options are opaque.
+/// Parses the driver options that configure an endpoint's interface. As in Docker, other options
+/// are opaque.
 fn parse_interface(
     options: &BTreeMap<String, String>,
     gateway_priority: i32,

@@ -1,4 +1,5 @@
-//! Host-independent checks of the resource limits in a create or update request. Clients match on the messages.
+//! Host-independent checks of the resource limits in a create or update request. Clients match on
+//! the messages.
 
 use std::ops::RangeInclusive;
 
@@ -14,7 +15,8 @@ const CPU_PERIODS: RangeInclusive<i64> = 1_000..=1_000_000;
 /// Smallest CFS quota that the kernel accepts, in microseconds.
 const MIN_CPU_QUOTA: i64 = 1_000;
 
-/// Validates the requested values without consuming them. Type errors are reported when the values are parsed.
+/// Validates the requested values without consuming them. Type errors are reported when the values
+/// are parsed.
 pub(super) fn validate(request: &Fields) -> Result<()> {
     let shares = peek_number(request, "CpuShares");
     if shares < 0 {

@@ -49,7 +49,8 @@ pub(super) fn parse(host_config: &mut Fields, spec: &mut ContainerSpec) -> Resul
     Ok(())
 }
 
-/// Validates the runtime name. There is only one runtime, which also accepts Docker's usual runtime names.
+/// Validates the runtime name. There is only one runtime, which also accepts Docker's usual runtime
+/// names.
 pub(super) fn validate_runtime(name: &str) -> Result<()> {
     let supported = ["", super::DEFAULT_RUNTIME, "io.containerd.runc.v2", "swarmd-shim"];
     if supported.contains(&name) {
@@ -112,7 +113,8 @@ fn apply_security_opt(option: &str, spec: &mut ContainerSpec) -> Result<()> {
         ("apparmor", "" | "unconfined") => spec.apparmor = None,
         ("apparmor", profile) => spec.apparmor = Some(profile.to_owned()),
         ("systempaths", "unconfined") => spec.restricted_paths = RestrictedPaths::unconfined(),
-        // Containers have no SELinux labels. Docker also ignores these options unless SELinux support is enabled.
+        // Containers have no SELinux labels. Docker also ignores these options unless SELinux
+        // support is enabled.
         ("label", _) => {}
         _ => return Err(invalid(2)),
     }

@@ -22,7 +22,8 @@ pub struct ContainerUpdate {
     pub restart: Option<RestartPolicy>,
 }
 
-/// Parses an update of a container that has the limits `current`. `auto_remove` is set if it is removed when it exits.
+/// Parses an update of a container that has the limits `current`. `auto_remove` is set if it is
+/// removed when it exits.
 pub fn parse_update(
     mut body: Fields,
     version: Version,

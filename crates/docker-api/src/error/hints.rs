@@ -1,8 +1,10 @@
 //! Adapts the commands suggested in cluster errors to Docker clients.
 //!
-//! Managers and nodes suggest `swarmctl` commands, because they do not know which client sent the request.
+//! Managers and nodes suggest `swarmctl` commands, because they do not know which client sent the
+//! request.
 
-/// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not listed.
+/// `swarmctl` commands and their Docker equivalents. Commands that Docker does not have are not
+/// listed.
 const EQUIVALENTS: [(&str, &str); 11] = [
     ("swarmctl info", "docker info"),
     ("swarmctl init", "docker swarm init"),

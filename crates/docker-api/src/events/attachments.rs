@@ -47,7 +47,8 @@ impl AttachmentTracker {
         self.0.insert(id.to_owned(), attachments);
     }
 
-    /// Emits disconnect and unmount events. Called after the `die` event, when the container may already be removed.
+    /// Emits disconnect and unmount events. Called after the `die` event, when the container may
+    /// already be removed.
     pub fn on_exit(
         &mut self,
         engine: &Engine,

@@ -1,4 +1,5 @@
-//! Cluster object events, derived from the managers' watch stream. As in Docker, only managers emit them.
+//! Cluster object events, derived from the managers' watch stream. As in Docker, only managers emit
+//! them.
 
 use std::time::{Duration, SystemTime};
 
@@ -142,7 +143,8 @@ fn only_vulnerabilities_differ(previous: &Service, service: &Service) -> bool {
         && *previous == Service { meta: previous.meta, critical_vulnerabilities, ..service.clone() }
 }
 
-/// Turns the update of a service into a `vulnerability` event if a scan found new critical vulnerabilities.
+/// Turns the update of a service into a `vulnerability` event if a scan found new critical
+/// vulnerabilities.
 fn vulnerability_event(mut event: Event, previous: &Service, service: &Service) -> Option<Event> {
     let alert = service.critical_vulnerabilities.as_ref()?.alerts.last()?;
     let previous_alert =

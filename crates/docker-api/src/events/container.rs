@@ -40,8 +40,8 @@ fn convert(event: ContainerEvent) -> Event {
     let new_event = |action: &str| {
         let mut base = Event::new("container", action, &event.id, Scope::Local, time_nano);
         base.attributes.clone_from(&event.labels);
-        // Build containers have no image name (see `ContainerState::is_build`). The container cannot be inspected,
-        // because it may have been removed by now.
+        // Build containers have no image name (see `ContainerState::is_build`). The container
+        // cannot be inspected, because it may have been removed by now.
         base.is_build = event.image.is_empty();
         base.with("image", &event.image).with("name", &event.name)
     };

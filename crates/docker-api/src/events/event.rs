@@ -65,7 +65,8 @@ impl Event {
         Self::new(kind, action, id, Scope::Local, unix_nanos(SystemTime::now()))
     }
 
-    /// Creates an event for a client action on a container. All container labels are included because clients filter on them.
+    /// Creates an event for a client action on a container. All container labels are included
+    /// because clients filter on them.
     pub fn for_container(container: &ContainerState, action: &str) -> Self {
         let mut event = Self::local("container", action, &container.id);
         event.attributes.clone_from(container.labels());
@@ -96,7 +97,8 @@ impl Event {
         Self::local(kind, "prune", "").with("reclaimed", reclaimed)
     }
 
-    /// Creates the event for a configuration reload of the daemon `id`. Lists are JSON arrays, as in Docker.
+    /// Creates the event for a configuration reload of the daemon `id`. Lists are JSON arrays, as
+    /// in Docker.
     pub fn for_reload(id: &str, node: &NodeDescription, registries: &RegistryAccess) -> Self {
         let engine_labels = node.engine.iter().flat_map(|engine| &engine.labels);
         let labels = engine_labels.map(|(key, value)| format!("{key}={value}"));
@@ -125,8 +127,8 @@ impl Event {
         self.with(&format!("{key}.old"), old.to_string()).with(&format!("{key}.new"), new)
     }
 
-    /// Converts the event to Docker's JSON format. Container and image events also include the legacy `status`, `id` and
-    /// `from` fields for older clients.
+    /// Converts the event to Docker's JSON format. Container and image events also include the
+    /// legacy `status`, `id` and `from` fields for older clients.
     pub fn to_message(&self) -> EventMessage {
         let mut message = EventMessage {
             status: String::new(),

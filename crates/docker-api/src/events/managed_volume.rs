@@ -1,4 +1,5 @@
-//! Events of managed volumes, and of tasks that start on a new, empty volume. Progress and size reports emit no events.
+//! Events of managed volumes, and of tasks that start on a new, empty volume. Progress and size
+//! reports emit no events.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +31,8 @@ const MAX_TASK_SELECTORS: usize = 256;
 pub struct VolumeEvents {
     /// Name and node ID of each managed volume, by volume ID.
     volumes: BTreeMap<String, (String, String)>,
-    /// Services with named volumes, by ID. The values map each slot to the creation index of its first task that ran.
+    /// Services with named volumes, by ID. The values map each slot to the creation index of its
+    /// first task that ran.
     services: BTreeMap<String, BTreeMap<u64, u64>>,
     /// Whether the maps are complete, because the objects have been listed.
     is_listed: bool,
@@ -77,7 +79,8 @@ impl VolumeEvents {
         Ok(state)
     }
 
-    /// Returns the IDs of the services whose tasks are needed, or `None` if there are too many to filter by.
+    /// Returns the IDs of the services whose tasks are needed, or `None` if there are too many to
+    /// filter by.
     fn filtered_service_ids(&self) -> Option<Vec<String>> {
         (self.services.len() <= MAX_TASK_SELECTORS).then(|| self.services.keys().cloned().collect())
     }
@@ -185,7 +188,8 @@ impl VolumeEvents {
         events
     }
 
-    /// Returns an event for each volume that was created for the task although its data exists, or existed, on another node.
+    /// Returns an event for each volume that was created for the task although its data exists, or
+    /// existed, on another node.
     fn task_events(&self, previous: Option<&Task>, task: &Task, time: i64) -> Vec<Event> {
         // If an earlier task ran in this slot, it used volumes with the same names.
         let first = self.services.get(&task.service_id).and_then(|slots| slots.get(&task.slot));

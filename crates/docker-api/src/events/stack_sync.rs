@@ -6,8 +6,8 @@ use swarm_api::{ChangeAction, FollowStatus, Stack, SyncState};
 
 use super::{Event, Scope};
 
-/// Returns an event if following started or ended, the sync state changed, or a commit was applied or rejected. Its action
-/// is the new state, or `unfollow`.
+/// Returns an event if following started or ended, the sync state changed, or a commit was applied
+/// or rejected. Its action is the new state, or `unfollow`.
 pub fn event(
     action: ChangeAction,
     previous: Option<&Stack>,

@@ -1,4 +1,5 @@
-//! Estimates the memory used by a parsed JSON document, which can be a hundred times its encoded size.
+//! Estimates the memory used by a parsed JSON document, which can be a hundred times its encoded
+//! size.
 
 /// Memory that an object needs for the first node of its B-tree, in bytes.
 const OBJECT_BYTES: usize = 700;

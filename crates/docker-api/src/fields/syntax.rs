@@ -6,7 +6,8 @@ use serde_json::{Deserializer, Value};
 
 use crate::error::{Error, Result};
 
-/// Fails unless the media type is JSON. This also keeps browsers from sending a body without a CORS preflight request.
+/// Fails unless the media type is JSON. This also keeps browsers from sending a body without a CORS
+/// preflight request.
 pub fn check_content_type(header: Option<&HeaderValue>) -> Result<()> {
     let text = String::from_utf8_lossy(header.map_or(&[][..], HeaderValue::as_bytes));
     let problem = match text.split(';').next().unwrap_or_default().trim() {
@@ -32,7 +33,8 @@ pub fn parse(json: &[u8]) -> Result<Value> {
     Ok(value)
 }
 
-/// Describes a character that cannot start the key or value that is expected at the position of `error`.
+/// Describes a character that cannot start the key or value that is expected at the position of
+/// `error`.
 fn unexpected_character(json: &[u8], error: &serde_json::Error) -> Option<String> {
     if !error.is_syntax() {
         return None;

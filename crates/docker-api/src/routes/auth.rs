@@ -1,4 +1,5 @@
-//! `/auth`: validates registry credentials. Clients store the credentials and send them with each request that requires them.
+//! `/auth`: validates registry credentials. Clients store the credentials and send them with each
+//! request that requires them.
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;

@@ -33,7 +33,8 @@ pub async fn build(State(api): State<Api>, query: Query, request: Request) -> Re
         let api = &owned_api;
         let params = Params::parse(api, &query, &parts.headers).await;
 
-        // Read the body even if the options are invalid: most clients read the response only after the upload.
+        // Read the body even if the options are invalid: most clients read the response only after
+        // the upload.
         let has_context = params.as_ref().is_ok_and(|params| params.remote.is_empty());
         let context = receive_context(api, body, has_context).await?;
 

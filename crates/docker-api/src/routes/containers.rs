@@ -185,8 +185,8 @@ fn parse_limit(text: &str) -> Result<Option<usize>> {
     Ok(usize::try_from(limit).ok().filter(|limit| *limit > 0))
 }
 
-/// Creation times from the `before` and `since` filters. A filter value is either a local container or a timestamp,
-/// which lets clients compare against a container on another node.
+/// Creation times from the `before` and `since` filters. A filter value is either a local container
+/// or a timestamp, which lets clients compare against a container on another node.
 struct TimeFilter {
     before: Option<u64>,
     since: Option<u64>,
@@ -284,12 +284,14 @@ pub async fn inspect(
     let net_state = NetworkState::collect(&api, containers).await;
     let sizes = Sizes::measure(&api, if query.flag("size") { containers } else { &[] }).await;
 
-    // The response can list 65,535 ports per protocol, so keep its construction off the async runtime.
+    // The response can list 65,535 ports per protocol, so keep its construction off the async
+    // runtime.
     let respond = move || {
         let mut response = inspect::inspect_response(&container, image.as_ref(), &net_state);
         network_details::add(&api, &container, version, &mut response);
 
-        // The ID of an instance is sufficient to start it, and it may be an admin's privileged command.
+        // The ID of an instance is sufficient to start it, and it may be an admin's privileged
+        // command.
         if !api.is_restricted() {
             response.exec_ids = swarm_docker_types::non_empty(api.execs().active_ids(&container));
         }

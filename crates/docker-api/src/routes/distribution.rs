@@ -1,4 +1,5 @@
-//! `/distribution`: resolves an image reference to its current digest. Clients use the digest to pin a service's image.
+//! `/distribution`: resolves an image reference to its current digest. Clients use the digest to
+//! pin a service's image.
 
 use axum::extract::State;
 use axum::http::HeaderMap;

@@ -105,7 +105,8 @@ fn wait_until(until: Option<i64>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(tokio::time::sleep(remaining))
 }
 
-/// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for labels.
+/// Returns whether the event matches all filters. Multiple values for a filter are ORed, except for
+/// labels.
 fn matches_filters(event: &Event, filters: &FilterSet) -> bool {
     let name = attribute(event, "name");
     let image = if event.kind == "image" { name } else { attribute(event, "image") };
@@ -139,7 +140,8 @@ fn matches_label(event: &Event, label: &str) -> bool {
     }
 }
 
-/// Matches an action in full or up to its colon, so `health_status` matches every health check result.
+/// Matches an action in full or up to its colon, so `health_status` matches every health check
+/// result.
 fn matches_action(action: &str, expected: &str) -> bool {
     let kind = action.split_once(':').map_or(action, |(kind, _)| kind);
     action == expected || kind == expected

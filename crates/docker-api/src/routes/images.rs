@@ -33,7 +33,8 @@ use crate::{redact, registry_auth};
 pub use inspect::healthcheck;
 pub use list::summary;
 
-/// `POST /images/create`: pulls an image from a registry or imports it from the request body or a URL.
+/// `POST /images/create`: pulls an image from a registry or imports it from the request body or a
+/// URL.
 pub async fn create(State(api): State<Api>, query: Query, request: Request) -> Result<Response> {
     match (query.get("fromImage"), query.get("fromSrc")) {
         ("", "") => Err(Error::invalid("either fromImage or fromSrc is required")),
@@ -145,7 +146,8 @@ fn map_not_found(name: &str, error: ImageError) -> Error {
     }
 }
 
-/// Joins a repository and a tag or digest into an image reference. A non-empty `tag` replaces any tag or digest in `repository`.
+/// Joins a repository and a tag or digest into an image reference. A non-empty `tag` replaces any
+/// tag or digest in `repository`.
 pub fn join_reference(repository: &str, tag: &str) -> String {
     match tag {
         "" => repository.to_owned(),

@@ -1,4 +1,5 @@
-//! `/networks`: swarm-scoped and node-local networks. As in Docker, a non-manager node shows only the networks on that node.
+//! `/networks`: swarm-scoped and node-local networks. As in Docker, a non-manager node shows only
+//! the networks on that node.
 
 mod connect;
 mod inspect;
@@ -92,7 +93,8 @@ fn compile_filters(filters: &FilterSet) -> Result<impl Fn(&Network) -> bool> {
     })
 }
 
-/// Creates a network. As in Docker, its name must differ from all networks that this node lists, in either scope.
+/// Creates a network. As in Docker, its name must differ from all networks that this node lists, in
+/// either scope.
 pub async fn create(
     State(api): State<Api>,
     audit: AuditHandle,
@@ -114,7 +116,8 @@ pub async fn create(
             let request = CreateNetworkRequest { spec: Some(spec) };
             let response =
                 call!(api.client(), create_network, request).map_err(|error| match error {
-                    // Unlike other cluster requests, this one is forbidden outside a manager in Docker.
+                    // Unlike other cluster requests, this one is forbidden outside a manager in
+                    // Docker.
                     CallError::NotManager(_) => {
                         Error { status: StatusCode::FORBIDDEN, ..error.into() }
                     }
@@ -140,7 +143,8 @@ pub async fn create(
     Ok((StatusCode::CREATED, Json(created)))
 }
 
-/// Rejects the name of a predefined network. On a manager, Docker reports a conflict with its swarm-scoped counterpart.
+/// Rejects the name of a predefined network. On a manager, Docker reports a conflict with its
+/// swarm-scoped counterpart.
 async fn ensure_not_predefined(api: &Api, name: &str) -> Result<()> {
     if !is_predefined_network(name) {
         return Ok(());
@@ -154,7 +158,8 @@ async fn ensure_not_predefined(api: &Api, name: &str) -> Result<()> {
     Err(Error::new(StatusCode::FORBIDDEN, message))
 }
 
-/// Checks that the caller may create a local network, and that no swarm-scoped network has its name.
+/// Checks that the caller may create a local network, and that no swarm-scoped network has its
+/// name.
 async fn check_local_create(api: &Api, name: &str) -> Result<()> {
     api.deny_operator("managing a node-local network")?;
     // Local networks must remain usable while the cluster is unavailable.
@@ -220,7 +225,8 @@ pub async fn disconnect(
     connect::disconnect(&api, &audit, &reference, network, body).await
 }
 
-/// Removes the unused networks that the caller may remove. Only a manager removes swarm-scoped networks.
+/// Removes the unused networks that the caller may remove. Only a manager removes swarm-scoped
+/// networks.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,
@@ -233,7 +239,8 @@ pub async fn prune(
 
     let mut removed = Vec::new();
     for network in local::all(&api).into_iter().filter(is_selected) {
-        // Fails if a container is attached or the network was removed concurrently. As in Docker, config-only networks remain.
+        // Fails if a container is attached or the network was removed concurrently. As in Docker,
+        // config-only networks remain.
         if let Ok(deleted) = api.containers().remove_network(&network.id).await {
             emit_event(&api, "destroy", &deleted.id, &deleted.name, deleted.driver());
             removed.push(deleted.name);
@@ -257,7 +264,8 @@ pub async fn prune(
     Ok(Json(NetworksPruned { networks_deleted: non_empty(removed) }))
 }
 
-/// Returns whether the caller may remove the network. Operators may remove only swarm-scoped networks of their stacks.
+/// Returns whether the caller may remove the network. Operators may remove only swarm-scoped
+/// networks of their stacks.
 fn may_remove(api: &Api, network: &Network) -> bool {
     let annotations = network.spec.as_ref().and_then(|spec| spec.annotations.as_ref());
     api.user().is_none_or(|user| {

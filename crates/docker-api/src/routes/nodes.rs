@@ -52,8 +52,8 @@ fn parse_role(name: &str) -> Result<i32> {
     }
 }
 
-/// Applies the filters that the managers do not evaluate. `label` matches engine labels and `node.label` matches node
-/// labels. All listed nodes have the membership `accepted`.
+/// Applies the filters that the managers do not evaluate. `label` matches engine labels and
+/// `node.label` matches node labels. All listed nodes have the membership `accepted`.
 fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
     let engine = node.description.as_ref().and_then(|description| description.engine.as_ref());
     filters.match_any("membership", |value| value == "accepted")

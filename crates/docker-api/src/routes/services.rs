@@ -30,8 +30,8 @@ use crate::registry_auth;
 use crate::route::Path;
 use crate::version::Version;
 
-/// Maximum number of services to request by ID. If more have changed, all services are requested, because the managers
-/// scan every service for each ID.
+/// Maximum number of services to request by ID. If more have changed, all services are requested,
+/// because the managers scan every service for each ID.
 const MAX_ID_FILTERS: usize = 64;
 
 /// Fetches the networks, which are needed to format addresses.
@@ -190,7 +190,8 @@ pub async fn update(
 ) -> Result<Json<ServiceResponse>> {
     let version = Some(query.object_version("service")?);
 
-    // Credentials are stored per service, not per spec version, so `spec` and `previous-spec` have the same effect.
+    // Credentials are stored per service, not per spec version, so `spec` and `previous-spec` have
+    // the same effect.
     let auth_source = query.get("registryAuthFrom");
     if !matches!(auth_source, "" | "spec" | "previous-spec") {
         let message = format!(
@@ -230,7 +231,8 @@ pub async fn update(
     Ok(Json(ServiceResponse::new(String::new(), response.warnings)))
 }
 
-/// Replaces network names with IDs if the stored attachments have extension fields, which are inherited by ID.
+/// Replaces network names with IDs if the stored attachments have extension fields, which are
+/// inherited by ID.
 async fn resolve_network_names(
     api: &Api,
     spec: &mut spec::ServiceSpec,

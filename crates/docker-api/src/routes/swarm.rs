@@ -23,10 +23,11 @@ use crate::error::{Error, Result};
 use crate::fields::Fields;
 use crate::query::Query;
 
-/// Maximum wait for the node to become ready. This usually takes under a second, and clients should not block much longer
-/// on a busy machine.
+/// Maximum wait for the node to become ready. This usually takes under a second, and clients should
+/// not block much longer on a busy machine.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum wait for a pending node to reach the managers. Covers several elections; a longer wait indicates a lost quorum.
+/// Maximum wait for a pending node to reach the managers. Covers several elections; a longer wait
+/// indicates a lost quorum.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval for polling the node.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -128,8 +129,8 @@ fn require_address(field: &str, address: &str) -> Result<()> {
     }
 }
 
-/// Waits while the node is pending after the daemon has started. Docker serves its API only after this wait, and clients
-/// take a response from `/_ping` or `/info` to mean that the node is usable.
+/// Waits while the node is pending after the daemon has started. Docker serves its API only after
+/// this wait, and clients take a response from `/_ping` or `/info` to mean that the node is usable.
 pub async fn wait_for_startup(api: &Api) {
     wait_until_active(api, api.started_at() + ACTIVE_TIMEOUT).await;
 }
@@ -141,7 +142,8 @@ async fn wait_until_active(api: &Api, deadline: Instant) {
     }
 }
 
-/// Waits for the first node to become ready, as Docker does. A timeout is not an error, because the swarm already exists.
+/// Waits for the first node to become ready, as Docker does. A timeout is not an error, because the
+/// swarm already exists.
 async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     while Instant::now() < deadline {
@@ -154,8 +156,9 @@ async fn wait_until_ready(api: &Api, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether the node is ready and has its ingress address and WireGuard key. Each is stored in a separate write,
-/// which would invalidate the node version that a client reads right after `init`.
+/// Returns whether the node is ready and has its ingress address and WireGuard key. Each is stored
+/// in a separate write, which would invalidate the node version that a client reads right after
+/// `init`.
 fn is_initialized(node: &Node) -> bool {
     let has_key =
         node.description.as_ref().is_some_and(|description| !description.tunnel_keys.is_empty());

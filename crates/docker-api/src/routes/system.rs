@@ -15,7 +15,8 @@ use swarm_rpc::{InfoRequest, InfoResponse, LocalState};
 use crate::api::Api;
 use crate::version::{MAX_VERSION, MIN_VERSION, server_version};
 
-/// Builder version advertised to clients (BuildKit). Clients without BuildKit support use the classic builder.
+/// Builder version advertised to clients (BuildKit). Clients without BuildKit support use the
+/// classic builder.
 const BUILDER_VERSION: &str = "2";
 
 /// `GET /_ping`
@@ -36,7 +37,8 @@ pub async fn ping(State(api): State<Api>) -> Response {
     (headers, "OK").into_response()
 }
 
-/// `OPTIONS` for any path. The response has no CORS headers, so browsers still block cross-origin requests.
+/// `OPTIONS` for any path. The response has no CORS headers, so browsers still block cross-origin
+/// requests.
 pub async fn options() {}
 
 /// `GET /version`
@@ -80,7 +82,8 @@ async fn fetch_membership(api: &Api) -> InfoResponse {
     result.map(tonic::Response::into_inner).unwrap_or_default()
 }
 
-/// Returns whether this node serves the control API, regardless of whether the cluster has a leader.
+/// Returns whether this node serves the control API, regardless of whether the cluster has a
+/// leader.
 fn is_manager(membership: &InfoResponse) -> bool {
     membership.state() == LocalState::InCluster && membership.role() == NodeRole::Manager
 }

@@ -15,7 +15,8 @@ use crate::route::Role::{Admin, Operator, Viewer};
 use crate::route::Route;
 use crate::route::Scope::{Contents, ExecInstance, Lifecycle, Managers};
 
-/// Builds a slice of [`Route`]s from rows of the form `METHOD "pattern" => handler, role, effect, forwarding;`.
+/// Builds a slice of [`Route`]s from rows of the form
+/// `METHOD "pattern" => handler, role, effect, forwarding;`.
 macro_rules! routes {
     ($($method:ident $pattern:literal => $handler:path, $role:expr, $effect:expr, $to:expr;)*) => {
         &[$(Route {
@@ -147,7 +148,8 @@ pub static ROUTES: &[Route] = routes! {
         Admin, Audited("remove_volume", Path("volume")), Local;
 
     GET "/plugins" => plugins::list, Viewer, ReadOnly, Local;
-    // `docker inspect NAME` looks up plugins before secrets and configs, and gives up if a lookup is denied.
+    // `docker inspect NAME` looks up plugins before secrets and configs, and gives up if a lookup
+    // is denied.
     GET "/plugins/**/json" => plugins::inspect, Viewer, ReadOnly, Local;
     GET "/plugins/privileges" => plugins::privileges, Admin, ReadOnly, Local;
     POST "/plugins/pull" => plugins::pull,

@@ -46,8 +46,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Response> {
     }))
 }
 
-/// Fails if a filter has the ID of a removed service or node. The managers still list their tasks, but Docker clients rely on
-/// the error to detect the removal.
+/// Fails if a filter has the ID of a removed service or node. The managers still list their tasks,
+/// but Docker clients rely on the error to detect the removal.
 async fn require_filtered_objects(api: &Api, filters: &FilterSet) -> Result<()> {
     for service in filters.values("service") {
         call!(api, get_service, GetServiceRequest { service: service.clone() })?;

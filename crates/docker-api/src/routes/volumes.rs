@@ -35,7 +35,8 @@ pub async fn list_local_volumes(api: &Api) -> Result<Vec<Volume>> {
     Ok(local.map(|volume| to_response(api, volume.into())).collect())
 }
 
-/// Converts a volume to Docker's format. Possible credentials in its options and status are hidden from restricted callers.
+/// Converts a volume to Docker's format. Possible credentials in its options and status are hidden
+/// from restricted callers.
 fn to_response(api: &Api, details: VolumeDetails) -> Volume {
     let VolumeDetails { mut volume, is_global, mut status } = details;
     if api.is_restricted() {
@@ -86,7 +87,8 @@ pub async fn list(State(api): State<Api>, query: Query) -> Result<Json<VolumeLis
 /// `GET /volumes/{id}`
 pub async fn inspect(State(api): State<Api>, Path(name): Path<String>) -> Result<Json<Volume>> {
     match api.engine().volumes().inspect(&name).await {
-        // `docker inspect` looks up arbitrary names, and continues with the next object type only after a 404.
+        // `docker inspect` looks up arbitrary names, and continues with the next object type only
+        // after a 404.
         Err(EngineError::VolumeNotFound(_) | EngineError::InvalidVolume { .. }) => {
             Err(Error::not_found(format!("volume {name} not found")))
         }
@@ -149,8 +151,8 @@ pub async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes a managed volume from the cluster, so that its data can be deleted. Returns `false` for other volumes. Fails with
-/// 409 if a container or a service uses the volume.
+/// Removes a managed volume from the cluster, so that its data can be deleted. Returns `false` for
+/// other volumes. Fails with 409 if a container or a service uses the volume.
 async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
     let store = api.engine().volumes();
     let copy = match store.get(name).await {
@@ -166,8 +168,9 @@ async fn release_if_managed(api: &Api, name: &str) -> Result<bool> {
     Ok(true)
 }
 
-/// Removes the local volumes that no container uses and no service refers to. Named volumes are removed only with the `all`
-/// filter. As in Docker, plugin volumes are kept, because other nodes may use them.
+/// Removes the local volumes that no container uses and no service refers to. Named volumes are
+/// removed only with the `all` filter. As in Docker, plugin volumes are kept, because other nodes
+/// may use them.
 pub async fn prune(
     State(api): State<Api>,
     Extension(version): Extension<Version>,

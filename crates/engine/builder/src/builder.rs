@@ -65,7 +65,8 @@ impl Builder {
         Context::from_url(&self.inner.git, self.images(), url).await
     }
 
-    /// Builds an image without adding it to the image list. The build is canceled if the receiver of `events` is dropped.
+    /// Builds an image without adding it to the image list. The build is canceled if the receiver
+    /// of `events` is dropped.
     pub async fn build(
         &self,
         request: Request,
@@ -175,14 +176,16 @@ fn plan_stages(file: &Dockerfile, request: &Request, args: &GlobalArgs) -> Resul
     }
 }
 
-/// Returns the target platform. The host needs to support it only if the build has a `RUN` instruction.
+/// Returns the target platform. The host needs to support it only if the build has a `RUN`
+/// instruction.
 fn target_platform(request: &Request) -> Platform {
     let host = Platform::host();
     let foreign = request.platform.clone().filter(|requested| !is_same_platform(requested, &host));
     foreign.unwrap_or(host)
 }
 
-/// Replaces each stage that has the name of a build context with an empty stage based on that context.
+/// Replaces each stage that has the name of a build context with an empty stage based on that
+/// context.
 fn override_stages_with_contexts(file: &mut Dockerfile, request: &Request) {
     for stage in &mut file.stages {
         if let Some(name) = &stage.name

@@ -1,18 +1,22 @@
-//! BuildKit API for the node's builder, as used by `docker build`, `docker buildx` and `docker compose build`.
+//! BuildKit API for the node's builder, as used by `docker build`, `docker buildx` and
+//! `docker compose build`.
 //!
 //! A client opens two kinds of connections. On a control connection, it calls the daemon
-//! ([`Buildkit::serve_connection`]). On a session connection, the daemon calls the client for files, secrets and
-//! credentials ([`Buildkit::serve_session`]).
+//! ([`Buildkit::serve_connection`]). On a session connection, the daemon calls the client for
+//! files, secrets and credentials ([`Buildkit::serve_session`]).
 //!
 //! - `control`: starts a `job`, streams its `progress`, and receives the export settings.
-//! - `gateway`: handles solve requests and the `Return` call, which selects the build result. `options` parses the requests.
+//! - `gateway`: handles solve requests and the `Return` call, which selects the build result.
+//!   `options` parses the requests.
 //! - `http_build`: runs a job for a client that uses `POST /build` instead of a control connection.
-//! - `solve`: fetches the Dockerfile and context from the `session` and runs the builder; `steps` reports the progress.
+//! - `solve`: fetches the Dockerfile and context from the `session` and runs the builder; `steps`
+//!   reports the progress.
 //! - `filesync`: file transfer; `context_cache`: previously transferred contexts.
 //! - `export`: stores the result as an image or sends it to the client.
 //!
-//! Upstream BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and rejects other
-//! requests with an error that names the feature. Clients pass results between builds as a `result_ref`.
+//! Upstream BuildKit also accepts LLB graphs from clients. This daemon only builds Dockerfiles and
+//! rejects other requests with an error that names the feature. Clients pass results between builds
+//! as a `result_ref`.
 
 mod audit;
 mod client_credentials;
@@ -58,7 +62,8 @@ use session::{Session, SessionInfo};
 pub struct Buildkit(Arc<Service>);
 
 impl Buildkit {
-    /// Creates a server that builds with `builder`. `on_image` is called with each image that a build stores.
+    /// Creates a server that builds with `builder`. `on_image` is called with each image that a
+    /// build stores.
     pub fn new(builder: Builder, on_image: impl Fn(&BuiltImage) + Send + Sync + 'static) -> Self {
         Self(Arc::new(Service {
             builder,
@@ -70,8 +75,8 @@ impl Buildkit {
         }))
     }
 
-    /// Runs a build and sends its progress to `trace`, as encoded `StatusResponse` messages. Returns the image ID if the
-    /// output is an image.
+    /// Runs a build and sends its progress to `trace`, as encoded `StatusResponse` messages.
+    /// Returns the image ID if the output is an image.
     pub async fn build(
         &self,
         build: HttpBuild,
@@ -101,13 +106,14 @@ impl Buildkit {
             .add_service(LlbBridgeServer::new(gateway::GatewayService(self.0.clone())))
     }
 
-    /// Serves a control connection until the client disconnects. Reports mutating calls to `auditor`.
+    /// Serves a control connection until the client disconnects. Reports mutating calls to
+    /// `auditor`.
     pub async fn serve_connection(&self, stream: impl Stream, auditor: Auditor) {
         connection::serve(stream, self.routes(), auditor).await;
     }
 
-    /// Serves the session described by `headers` until the client disconnects. Returns immediately if they contain no
-    /// session ID.
+    /// Serves the session described by `headers` until the client disconnects. Returns immediately
+    /// if they contain no session ID.
     pub async fn serve_session(&self, headers: &HeaderMap, stream: impl Stream) {
         if let Some(info) = SessionInfo::from_headers(headers) {
             run_session(&self.0, info, stream).await;

@@ -10,16 +10,17 @@ use swarm_image::{AdmissionOptions, CachedStep, History, Image, ImageStore};
 use crate::error::Result;
 use crate::image_state::ImageState;
 
-/// Prefix of the cache key in an image history comment. This lets images built on other nodes serve as a cache source.
+/// Prefix of the cache key in an image history comment. This lets images built on other nodes serve
+/// as a cache source.
 const KEY_PREFIX: &str = "step ";
-/// Maximum length of a step's `created_by` text in bytes. A command includes all `ARG` variables, which could add
-/// megabytes to each of thousands of steps.
+/// Maximum length of a step's `created_by` text in bytes. A command includes all `ARG` variables,
+/// which could add megabytes to each of thousands of steps.
 const MAX_CREATED_BY_LEN: usize = 8 << 10;
 /// Maximum number of entries in the [`EmptyStepCache`].
 const MAX_EMPTY_STEPS: usize = 10_000;
 
-/// Keys of steps that changed no files. These steps are cheap and are only tracked to report them as cached, so the keys
-/// are not persisted.
+/// Keys of steps that changed no files. These steps are cheap and are only tracked to report them
+/// as cached, so the keys are not persisted.
 #[derive(Debug, Default)]
 pub struct EmptyStepCache(Mutex<BTreeSet<String>>);
 
@@ -46,7 +47,8 @@ pub enum Cache {
 }
 
 impl Cache {
-    /// Collects the steps of the named images, skipping images that are not on this node or that the trust policy rejects.
+    /// Collects the steps of the named images, skipping images that are not on this node or that
+    /// the trust policy rejects.
     pub async fn steps_from_images(
         images: &ImageStore,
         names: &[String],
@@ -115,10 +117,11 @@ pub fn step_keys(history: &[History]) -> impl Iterator<Item = String> {
     history.iter().filter_map(|entry| entry.comment.strip_prefix(KEY_PREFIX)).map(str::to_owned)
 }
 
-/// Removes the steps of classic builds whose images have been removed. A history only keeps a step alive and never provides
-/// its result, because pulled images are not trusted.
+/// Removes the steps of classic builds whose images have been removed. A history only keeps a step
+/// alive and never provides its result, because pulled images are not trusted.
 pub async fn expire_steps_without_image(images: &ImageStore) -> Result<()> {
-    // List the steps first: a concurrent build binds its steps only after it has stored their image.
+    // List the steps first: a concurrent build binds its steps only after it has stored their
+    // image.
     let bound = images.cached_steps().into_iter().filter(|step| step.is_bound_to_images);
     let mut expired: BTreeSet<String> = bound.map(|step| step.key).collect();
     for key in step_keys(&images.history_entries().await?) {
@@ -140,7 +143,8 @@ pub fn push_history(state: &mut ImageState, key: &str, created_by: String, has_l
     state.last_step = key.to_owned();
 }
 
-/// Returns the history text of an expanded instruction. Equivalent spellings get the same text, and so the same image ID.
+/// Returns the history text of an expanded instruction. Equivalent spellings get the same text, and
+/// so the same image ID.
 pub fn history_text(instruction: &Instruction, source: &str) -> String {
     match instruction {
         Instruction::Env(pairs) => format!("ENV {}", join_pairs(pairs)),

@@ -1,4 +1,5 @@
-//! The `--change` option of `commit` and `import`, which applies Dockerfile instructions to an image configuration.
+//! The `--change` option of `commit` and `import`, which applies Dockerfile instructions to an
+//! image configuration.
 
 use swarm_dockerfile::{Dockerfile, ExpandError, Instruction, ParseErrorKind};
 use swarm_image::{ImageConfig, ImageError};
@@ -25,7 +26,8 @@ impl ChangeError {
     }
 }
 
-/// Applies instructions that change no files. Variables are expanded from the environment in `config`.
+/// Applies instructions that change no files. Variables are expanded from the environment in
+/// `config`.
 pub fn apply_changes(
     config: ImageConfig,
     changes: &[impl AsRef<str>],

@@ -10,8 +10,8 @@ use crate::error::{BuildError, Result};
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_ACCOUNT_FILE_SIZE: u64 = 16 << 20;
 
-/// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used as the GID. Performs
-/// blocking I/O.
+/// Resolves `USER[:GROUP]`, specified as names or IDs. A numeric user without a group is also used
+/// as the GID. Performs blocking I/O.
 pub fn resolve_owner(tree: &Tree, text: &str) -> Result<(u32, u32)> {
     // Unset variables leave a part empty, which selects its default.
     let (user, group) = text.split_once(':').unwrap_or((text, ""));

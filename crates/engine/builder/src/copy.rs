@@ -44,7 +44,8 @@ impl Stage {
 
         let target = self.state.resolve_path(&copy.target);
         let now = self.session.file_mtime();
-        // A `--link` layer is reused on other parent layers. Its key still covers the attributes of the parent directories.
+        // A `--link` layer is reused on other parent layers. Its key still covers the attributes of
+        // the parent directories.
         let parent_chain_id =
             if copy.link { String::new() } else { self.state.chain_id().to_owned() };
         let destination = copy.target.clone();
@@ -72,7 +73,8 @@ impl Stage {
         self.add_layer(key, created_by, write).await
     }
 
-    /// Makes all sources available locally. Also returns the temporary directories that contain them.
+    /// Makes all sources available locally. Also returns the temporary directories that contain
+    /// them.
     async fn collect_sources(
         &self,
         copy: &CopySpec,

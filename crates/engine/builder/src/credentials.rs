@@ -1,4 +1,5 @@
-//! Client-provided secrets, registry credentials and SSH agents. None of them is stored in the image.
+//! Client-provided secrets, registry credentials and SSH agents. None of them is stored in the
+//! image.
 
 use std::collections::BTreeMap;
 

@@ -6,8 +6,9 @@ pub enum Dialect {
     /// Builds the stages that the target requires, concurrently.
     #[default]
     BuildKit,
-    /// Builds every stage up to the target, in order, and stores each as an image. `ENV` overrides `ARG`, `RUN` mounts the
-    /// image's volumes, and a changed instruction invalidates the cache of all later ones.
+    /// Builds every stage up to the target, in order, and stores each as an image. `ENV` overrides
+    /// `ARG`, `RUN` mounts the image's volumes, and a changed instruction invalidates the cache of
+    /// all later ones.
     Classic {
         /// Keeps the containers of `RUN` instructions that succeed.
         keep_successful: bool,

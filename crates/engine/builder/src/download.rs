@@ -31,7 +31,8 @@ pub fn is_url(text: &str) -> bool {
     text.starts_with("http://") || text.starts_with("https://")
 }
 
-/// Downloads a file into `dir`, which must be on the image store's filesystem, and returns the file name.
+/// Downloads a file into `dir`, which must be on the image store's filesystem, and returns the file
+/// name.
 pub async fn fetch(
     images: &ImageStore,
     url: &str,

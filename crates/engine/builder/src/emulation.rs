@@ -1,4 +1,5 @@
-//! Detects whether this node can run commands for other architectures through an emulator registered with `binfmt_misc`.
+//! Detects whether this node can run commands for other architectures through an emulator
+//! registered with `binfmt_misc`.
 
 use std::path::Path;
 
@@ -20,7 +21,8 @@ const QEMU_ARCHES: [(&str, &str); 9] = [
     ("riscv64", "riscv64"),
     ("s390x", "s390x"),
 ];
-/// Flag indicating that the kernel opened the emulator at registration, so the image need not contain it.
+/// Flag indicating that the kernel opened the emulator at registration, so the image need not
+/// contain it.
 const FIX_BINARY_FLAG: char = 'F';
 
 /// Returns the platforms that this node can run, starting with the host platform.

@@ -1,5 +1,5 @@
-//! Entitlements: privileges that a Dockerfile can use only if the client grants them. Dockerfiles and the `ONBUILD` triggers of
-//! base images are untrusted.
+//! Entitlements: privileges that a Dockerfile can use only if the client grants them. Dockerfiles
+//! and the `ONBUILD` triggers of base images are untrusted.
 
 use std::fmt::{self, Display, Formatter};
 use std::str::FromStr;

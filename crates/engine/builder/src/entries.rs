@@ -77,7 +77,8 @@ impl LayerEntries {
         }
     }
 
-    /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing node, if any.
+    /// Ensures that a directory exists. Returns its path with symlinks resolved, and the existing
+    /// node, if any.
     pub fn ensure_dir(&mut self, path: &Path) -> Result<(PathBuf, Option<Node>)> {
         let context = || format!("find {} in the image", path.display());
         let walk = self.base_tree.resolve(path, true).map_err(BuildError::io(context()))?;
@@ -86,7 +87,8 @@ impl LayerEntries {
                 let message = format!("cannot copy to non-directory: {}", node.path.display());
                 return Err(BuildError::Rejected(message));
             }
-            // Include the parent directories, because otherwise applying the layer would reset their attributes.
+            // Include the parent directories, because otherwise applying the layer would reset
+            // their attributes.
             if !self.entries.contains_key(&node.path) {
                 let entry = entry_from_node(node, Content::Dir);
                 self.entries.insert(node.path.clone(), entry);
@@ -133,7 +135,8 @@ impl LayerEntries {
         self.add_node(node, path)
     }
 
-    /// Copies the contents of `source` into the directory at `path`. The attributes of `source` itself are not copied.
+    /// Copies the contents of `source` into the directory at `path`. The attributes of `source`
+    /// itself are not copied.
     pub fn add_dir_contents(&mut self, source: &Node, path: &Path) -> Result<()> {
         let is_new = !self.is_dir(path);
         let (path, existing) = self.ensure_dir(path)?;
@@ -154,7 +157,8 @@ impl LayerEntries {
         if is_new && path != Path::new("/") { self.add_node(source, path) } else { Ok(()) }
     }
 
-    /// Adds an extracted archive to the directory at `path`, replacing existing entries of the same name.
+    /// Adds an extracted archive to the directory at `path`, replacing existing entries of the same
+    /// name.
     pub fn add_unpacked(&mut self, root: &Node, path: &Path) -> Result<()> {
         let (path, existing) = self.ensure_dir(path)?;
         self.add_children(root, path, existing, |dir, name, new| {
@@ -163,7 +167,8 @@ impl LayerEntries {
         })
     }
 
-    /// Adds the descendants of `source`. `find_merge_dir` returns the existing directory to merge an entry with.
+    /// Adds the descendants of `source`. `find_merge_dir` returns the existing directory to merge
+    /// an entry with.
     fn add_children(
         &mut self,
         source: &Node,
@@ -194,7 +199,8 @@ impl LayerEntries {
         Ok(())
     }
 
-    /// Resolves the destination path of a file. An existing symlink is followed, as when a process writes to the path.
+    /// Resolves the destination path of a file. An existing symlink is followed, as when a process
+    /// writes to the path.
     fn resolve_file_path(&mut self, path: &Path) -> Result<PathBuf> {
         let context = format!("find {} in the image", path.display());
         let path = self.base_tree.resolve(path, true).map_err(BuildError::io(context))?.path();
@@ -314,7 +320,8 @@ impl LayerEntries {
         Ok(())
     }
 
-    /// Writes the tar archive, clamping modification times to `max_mtime` (seconds since the Unix epoch). Performs blocking I/O.
+    /// Writes the tar archive, clamping modification times to `max_mtime` (seconds since the Unix
+    /// epoch). Performs blocking I/O.
     pub fn write(&self, output: impl Write, max_mtime: Option<u64>) -> io::Result<()> {
         let mut tar = Builder::new(BufWriter::new(output));
         let hard_links = self.hard_links();
@@ -385,7 +392,8 @@ fn entry_from_node(node: &Node, content: Content) -> Entry {
     Entry { content, mode: meta.mode() & 0o7777, owner: (meta.uid(), meta.gid()), mtime }
 }
 
-/// Returns the existing entry at a copy destination. Fails if a file would replace a directory or vice versa.
+/// Returns the existing entry at a copy destination. Fails if a file would replace a directory or
+/// vice versa.
 fn existing_child(dir: Option<&Node>, name: &OsString, new: &Node) -> Result<Option<Node>> {
     let existing = find_child(dir, name)?;
     let Some(node) = &existing else { return Ok(None) };

@@ -73,7 +73,8 @@ impl BuildError {
         move |source| Self::Io { context, source: source.into() }
     }
 
-    /// Attaches Dockerfile line numbers, unless the error already has a location or is an interruption.
+    /// Attaches Dockerfile line numbers, unless the error already has a location or is an
+    /// interruption.
     pub(crate) fn at_lines(self, lines: (usize, usize)) -> Self {
         match self {
             error @ (Self::Step { .. } | Self::Dockerfile(_) | Self::Interrupted) => error,

@@ -8,7 +8,8 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::error::{BuildError, Result};
 
-/// Maximum number of events buffered while earlier stages are reported. A full buffer blocks the stage, but not its containers.
+/// Maximum number of events buffered while earlier stages are reported. A full buffer blocks the
+/// stage, but not its containers.
 const MAX_BUFFERED_EVENTS: usize = 4096;
 /// Maximum buffered output per stage in bytes.
 const MAX_BUFFERED_OUTPUT: u32 = 1 << 20;
@@ -46,7 +47,8 @@ pub enum EventKind {
     ContainerRemoved(String),
     /// Cache key of the completed step. Only reported in the classic dialect.
     StepKey(String),
-    /// ID of the image of a completed stage other than the target. Only reported in the classic dialect.
+    /// ID of the image of a completed stage other than the target. Only reported in the classic
+    /// dialect.
     StageImage(String),
     /// Output of the command.
     Output(LogStream, Bytes),

@@ -30,7 +30,8 @@ impl<'a> Repository<'a> {
             || (is_remote && path.ends_with(".git"))
     }
 
-    /// Parses `URL#REF:DIR`. Fails for SSH URLs, query strings, and directories outside the repository.
+    /// Parses `URL#REF:DIR`. Fails for SSH URLs, query strings, and directories outside the
+    /// repository.
     pub fn parse(text: &'a str) -> Result<Self> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (reference, dir) = fragment.split_once(':').unwrap_or((fragment, ""));
@@ -47,8 +48,8 @@ impl<'a> Repository<'a> {
         Ok(Self { url, reference, subdir: dir })
     }
 
-    /// Checks out the repository into an empty directory on the image store's filesystem. The shallow `.git` directory
-    /// is removed unless `keep_git_dir` is set.
+    /// Checks out the repository into an empty directory on the image store's filesystem. The
+    /// shallow `.git` directory is removed unless `keep_git_dir` is set.
     pub async fn fetch(
         &self,
         git: &GitClient,

@@ -11,8 +11,8 @@ use swarm_image::{
 
 /// Shell used if the image does not specify one.
 const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
-/// Maximum total size of the strings in an image configuration, in bytes. Each stage has a copy, and each Dockerfile
-/// line can double the size.
+/// Maximum total size of the strings in an image configuration, in bytes. Each stage has a copy,
+/// and each Dockerfile line can double the size.
 const MAX_CONFIG_SIZE: usize = 2 << 20;
 /// Maximum number of port ranges per instruction. Each range expands to as many as 65,536 entries.
 const MAX_PORT_RANGES: usize = 64;
@@ -81,7 +81,8 @@ impl ImageState {
         }
 
         let mut history = image.history;
-        // Imported images have no history. Pad it so that later layers line up with their history entries.
+        // Imported images have no history. Pad it so that later layers line up with their history
+        // entries.
         let layer_entries = history.iter().filter(|entry| !entry.empty_layer).count();
         let step = History { created: image.created.clone(), ..History::default() };
         let missing = image.layers.len().saturating_sub(layer_entries);
@@ -114,7 +115,8 @@ impl ImageState {
         Self { sets_cmd: false, base, ..stage.clone() }
     }
 
-    /// Returns the initial state for a stage based on another build's result. `ARG` variables are not inherited.
+    /// Returns the initial state for a stage based on another build's result. `ARG` variables are
+    /// not inherited.
     pub fn from_result(result: &Self) -> Self {
         Self { build_args: BTreeMap::new(), ..Self::from_stage(result) }
     }

@@ -1,6 +1,7 @@
 //! Builds images from Dockerfiles; the node's implementation of `docker build`.
 //!
-//! `swarm-dockerfile` plans a [`Request`], and the steps of each stage run in order. Independent stages are built concurrently.
+//! `swarm-dockerfile` plans a [`Request`], and the steps of each stage run in order. Independent
+//! stages are built concurrently.
 //!
 //! - `session`: state shared by the stages of a build.
 //! - `stage`: expands `variables` in each step and executes it.
@@ -9,7 +10,8 @@
 //! - `entitlement`: privileges that the client must grant.
 //! - `restriction`: limits on builds that are not controlled by an admin.
 //! - `emulation`: support for running commands of other platforms.
-//! - `copy`: maps `sources` to destinations; `entries`: writes them as a layer, without a container.
+//! - `copy`: maps `sources` to destinations; `entries`: writes them as a layer, without a
+//!   container.
 //! - `download` and `git`: fetch remote sources.
 //! - `cache`: looks up previous steps by `cache_key`, a digest of all their inputs.
 //! - `result`: the build result, which is stored as an image or exported as files.

@@ -23,8 +23,8 @@ use crate::result::BuildResult;
 
 /// File with the patterns to exclude from the context.
 const DOCKERIGNORE: &str = ".dockerignore";
-/// Prefix of the random name under which the Docker CLI sends a Dockerfile from outside the context. The CLI also
-/// appends that name to `.dockerignore`.
+/// Prefix of the random name under which the Docker CLI sends a Dockerfile from outside the
+/// context. The CLI also appends that name to `.dockerignore`.
 const TEMP_DOCKERFILE_PREFIX: &str = ".dockerfile.";
 /// Name under which `swarmctl` sends a Dockerfile from outside the context.
 const EXTERNAL_DOCKERFILE: &str = ".dockerfile.external";
@@ -44,7 +44,8 @@ pub struct Request {
     /// Names of the build arguments that the client specified without a value.
     pub unset_build_args: Vec<String>,
     pub labels: BTreeMap<String, String>,
-    /// Named contexts, which override images and stages of the same name. Keys omit the `:latest` tag.
+    /// Named contexts, which override images and stages of the same name. Keys omit the `:latest`
+    /// tag.
     pub contexts: BTreeMap<String, NamedContext>,
     /// Disables the cache for all steps.
     pub no_cache: bool,
@@ -54,8 +55,8 @@ pub struct Request {
     pub pull: bool,
     /// Images to use as cache sources.
     pub cache_from: Vec<String>,
-    /// Whether to use the node's build cache in addition to [`Request::cache_from`]. Has no effect if `cache_from` is
-    /// empty, because the node's cache is then used anyway.
+    /// Whether to use the node's build cache in addition to [`Request::cache_from`]. Has no effect
+    /// if `cache_from` is empty, because the node's cache is then used anyway.
     pub use_local_cache: bool,
     pub platform: Option<Platform>,
     /// Network and hosts configuration of `RUN` containers.
@@ -130,7 +131,8 @@ pub struct Context {
     _dir: Arc<TempDir>,
     /// Root of the context within the temporary directory.
     root: PathBuf,
-    /// The Dockerfile, if the context is an otherwise empty one that was created from a Dockerfile's URL.
+    /// The Dockerfile, if the context is an otherwise empty one that was created from a
+    /// Dockerfile's URL.
     pub(crate) dockerfile: Option<String>,
 }
 
@@ -196,7 +198,8 @@ impl Context {
         spawn_blocking(move || read_file(&tree, Path::new(&path))).await?
     }
 
-    /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes it.
+    /// Reads the Dockerfile at `path`, and removes it from the context if `.dockerignore` excludes
+    /// it.
     pub async fn take_dockerfile(&self, path: &str) -> Result<String> {
         if let Some(text) = &self.dockerfile {
             return Ok(text.clone());
@@ -279,7 +282,8 @@ fn read_file(tree: &Tree, path: &Path) -> Result<Option<String>> {
     Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
 }
 
-/// Restores a file's original contents and modification time, so that it does not differ between builds.
+/// Restores a file's original contents and modification time, so that it does not differ between
+/// builds.
 fn restore_file(tree: &Tree, path: &Path, text: &str) -> Result<()> {
     let context = || format!("write {}", path.display());
     let walk = tree.resolve(path, true).map_err(BuildError::io(context()))?;

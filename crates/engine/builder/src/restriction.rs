@@ -1,7 +1,8 @@
-//! Builds whose Dockerfile is controlled by the operator of a stack rather than by an admin. See `docs/design/stacks.md`.
+//! Builds whose Dockerfile is controlled by the operator of a stack rather than by an admin. See
+//! `docs/design/stacks.md`.
 //!
-//! Such a build obtains images like the stack's tasks, has a separate build cache and separate cache mounts, and cannot use the
-//! host's network, in which the daemon downloads remote sources.
+//! Such a build obtains images like the stack's tasks, has a separate build cache and separate
+//! cache mounts, and cannot use the host's network, in which the daemon downloads remote sources.
 
 use std::sync::Arc;
 
@@ -27,7 +28,8 @@ impl StackRestriction {
         Restriction { stack: self.stack.clone(), repository_allowed }
     }
 
-    /// Returns the scope of the build's cache keys. An operator must not prepare the cache of a build that is signed.
+    /// Returns the scope of the build's cache keys. An operator must not prepare the cache of a
+    /// build that is signed.
     pub(crate) fn cache_scope(&self) -> CacheKey {
         CacheKey::new(if self.is_trusted { "trusted stack" } else { "stack" }).with(&self.stack)
     }

@@ -27,7 +27,8 @@ pub struct BuiltImage {
     pub labels: BTreeMap<String, String>,
 }
 
-/// Layers and configuration of a built image. The layers are retained on the node until all clones are dropped.
+/// Layers and configuration of a built image. The layers are retained on the node until all clones
+/// are dropped.
 #[derive(Clone)]
 pub struct BuildResult {
     pub(crate) images: ImageStore,
@@ -36,7 +37,8 @@ pub struct BuildResult {
     pub(crate) dialect: Dialect,
 }
 
-/// An output subdirectory and the image filesystem to export into it. The path is empty for a single-platform result.
+/// An output subdirectory and the image filesystem to export into it. The path is empty for a
+/// single-platform result.
 pub type PlatformTree = (PathBuf, Tree);
 
 impl BuildResult {
@@ -55,7 +57,8 @@ impl BuildResult {
         self.tag(image.id, names).await
     }
 
-    /// Returns a result in which the layers that the target stage added to its base are merged into one.
+    /// Returns a result in which the layers that the target stage added to its base are merged into
+    /// one.
     pub async fn squash(&self) -> Result<Self> {
         let mut state = ImageState::clone(&self.state);
         let tree = Tree::new(self.images.unpack_layers(&state.layers).await?);
@@ -124,7 +127,8 @@ impl BuildResult {
         Ok(built)
     }
 
-    /// Writes one image per platform to an archive under `names`. Returns the manifest or index digest.
+    /// Writes one image per platform to an archive under `names`. Returns the manifest or index
+    /// digest.
     pub async fn export(
         results: &[Self],
         names: &[String],
@@ -149,7 +153,8 @@ impl BuildResult {
         self.state.platform.clone().unwrap_or_else(Platform::host)
     }
 
-    /// Returns the filesystems of the images. Multi-platform results get one subdirectory per platform.
+    /// Returns the filesystems of the images. Multi-platform results get one subdirectory per
+    /// platform.
     pub async fn platform_trees(results: &[Self]) -> Result<Vec<PlatformTree>> {
         let mut trees = Vec::new();
         for result in results {

@@ -105,7 +105,8 @@ impl Stage {
             .map(|(name, value)| format!("{name}={value}"))
     }
 
-    /// Returns the network settings for a `RUN` instruction after checking its `--network` and `--security` options.
+    /// Returns the network settings for a `RUN` instruction after checking its `--network` and
+    /// `--security` options.
     fn network_settings_for(&self, run: &Run) -> Result<ContainerSettings> {
         let request = &self.session.request;
         let mut settings = request.network_settings.clone();
@@ -222,7 +223,8 @@ impl Stage {
         let mut layers = self.session.images().unpack_layers(&self.state.layers).await?;
         layers.reverse();
         let ImageConfig { env, user, working_dir, mut volumes, .. } = self.state.config.clone();
-        // Data written to a volume is missing from the layer. Only Docker's classic builder discards it.
+        // Data written to a volume is missing from the layer. Only Docker's classic builder
+        // discards it.
         if !self.session.is_classic() {
             volumes.clear();
         }
@@ -234,7 +236,8 @@ impl Stage {
     async fn release(&self, mut container: ContainerGuard, code: i32) -> Result<()> {
         let Some(id) = container.id.clone() else { return Ok(()) };
         if self.session.request.dialect.keeps_container(code) {
-            // The image retains the container's layers and makes it possible to commit the container.
+            // The image retains the container's layers and makes it possible to commit the
+            // container.
             self.session.builder.engine.set_image(&id, self.store_image().await?).await?;
             container.id = None;
         } else {

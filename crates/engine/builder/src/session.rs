@@ -84,7 +84,8 @@ impl BuildSession {
         self.request.dialect.is_classic()
     }
 
-    /// Makes a key specific to the stack of a restricted build, which must neither read nor poison the caches of others.
+    /// Makes a key specific to the stack of a restricted build, which must neither read nor poison
+    /// the caches of others.
     pub fn scope_key(&self, key: CacheKey) -> CacheKey {
         match &self.request.restriction {
             Some(restriction) => restriction.cache_scope().with(key.finish()),

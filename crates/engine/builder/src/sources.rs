@@ -11,8 +11,8 @@ use crate::error::{BuildError, Result};
 
 /// Maximum number of files that a pattern may match.
 const MAX_MATCHES: usize = 1_000_000;
-/// Maximum number of search states per pattern, which bounds memory use. A path can be visited once for every suffix of
-/// the pattern.
+/// Maximum number of search states per pattern, which bounds memory use. A path can be visited once
+/// for every suffix of the pattern.
 const MAX_VISITS: usize = 5_000_000;
 /// Maximum length of a path or pattern in bytes, matching the kernel's limit.
 const MAX_PATH: usize = 4096;
@@ -70,14 +70,16 @@ fn split_components(path: &str) -> Vec<String> {
 struct Search<'a> {
     tree: &'a Tree,
     matches: Vec<SourceMatch>,
-    /// IDs of the visited paths, used for deduplication because a pattern can reach a path many times.
+    /// IDs of the visited paths, used for deduplication because a pattern can reach a path many
+    /// times.
     path_ids: HashMap<PathBuf, usize>,
     /// Number of leading components to strip from matched paths.
     stripped_components: usize,
 }
 
 impl Search<'_> {
-    /// Searches for `names` under `root`. Uses an explicit stack because deep directory trees could overflow the call stack.
+    /// Searches for `names` under `root`. Uses an explicit stack because deep directory trees could
+    /// overflow the call stack.
     fn run(&mut self, root: Node, names: &[String]) -> std::io::Result<()> {
         let mut visited = HashSet::new();
         // Each item is a node, the names that remain to be matched below it, and its path.

@@ -23,11 +23,12 @@ use crate::image_state::ImageState;
 use crate::request::{Context, NamedContext};
 use crate::session::BuildSession;
 
-/// Maximum total size in bytes of the configuration and history of all stages. Large builds use a few megabytes.
+/// Maximum total size in bytes of the configuration and history of all stages. Large builds use a
+/// few megabytes.
 const MAX_METADATA_SIZE: usize = 256 << 20;
 
-/// Minimum length at which a base image may be an image ID. Shorter strings are always names, even if they are valid
-/// hexadecimal, as in `FROM ada`.
+/// Minimum length at which a base image may be an image ID. Shorter strings are always names, even
+/// if they are valid hexadecimal, as in `FROM ada`.
 const MIN_ID_LEN: usize = 12;
 
 /// A stage being built.
@@ -154,8 +155,8 @@ impl Stage {
         self.run_triggers(stage.line).await
     }
 
-    /// Updates the build's metadata size and enforces the limit. All stages remain in memory until the build finishes,
-    /// and a few lines can inflate each one.
+    /// Updates the build's metadata size and enforces the limit. All stages remain in memory until
+    /// the build finishes, and a few lines can inflate each one.
     fn update_metadata_size(&mut self) -> Result<()> {
         let size = self.state.metadata_size();
         let previous_size = std::mem::replace(&mut self.metadata_size, size);
@@ -320,7 +321,8 @@ impl Stage {
         self.update_metadata_size()
     }
 
-    /// Applies an instruction that changes no files as a step with its own creation time. Returns whether it was cached.
+    /// Applies an instruction that changes no files as a step with its own creation time. Returns
+    /// whether it was cached.
     async fn apply_classic_config(
         &mut self,
         mut instruction: Instruction,
@@ -401,7 +403,8 @@ impl Stage {
         self.add_layer(key, created_by, write).await
     }
 
-    /// Adds the cached layer for `key`, or creates a layer with `write`. Returns whether it was cached.
+    /// Adds the cached layer for `key`, or creates a layer with `write`. Returns whether it was
+    /// cached.
     pub async fn add_layer(
         &mut self,
         key: CacheKey,
@@ -424,12 +427,13 @@ impl Stage {
         let key = self.session.scope_key(key);
         let mut key = key.with(format!("{:?}", self.session.source_date_epoch));
         if self.session.is_classic() {
-            // The creation time distinguishes the results of a previous step that was run again without the cache.
+            // The creation time distinguishes the results of a previous step that was run again
+            // without the cache.
             key.add(&self.state.last_step);
             key.add(self.state.created.as_deref().unwrap_or_default());
         }
-        // Leave the host platform out of the key, so that builds for different target platforms share the stages that
-        // run natively.
+        // Leave the host platform out of the key, so that builds for different target platforms
+        // share the stages that run natively.
         match self.state.platform.as_ref().unwrap_or(&self.session.platform) {
             platform if is_same_platform(platform, &Platform::host()) => key.finish(),
             other => key.with(other.to_string()).finish(),
@@ -496,8 +500,8 @@ impl Stage {
     /// Returns the filesystem of another stage, a named context or an image.
     pub async fn source_tree(&self, name: &str) -> Result<Tree> {
         let file = &self.session.dockerfile;
-        // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and deadlock. Only allow
-        // planned dependencies.
+        // An `ONBUILD` trigger may reference a later stage, which could depend on this stage and
+        // deadlock. Only allow planned dependencies.
         let stage = file.find_stage(name, self.index).or_else(|| {
             file.find_source_stage(name, self.index)
                 .filter(|index| self.dependencies.contains(index))

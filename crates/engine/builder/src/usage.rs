@@ -42,7 +42,8 @@ pub struct PrunePolicy {
     pub until: Option<u64>,
     /// Restricts the prune to the records with one of these ID prefixes, unless empty.
     pub id_prefixes: Vec<String>,
-    /// Stops when the unshared records total at most this many bytes. The least recently used are removed first.
+    /// Stops when the unshared records total at most this many bytes. The least recently used are
+    /// removed first.
     pub keep_bytes: Option<u64>,
 }
 
@@ -132,7 +133,8 @@ impl Builder {
         Ok((ids, freed))
     }
 
-    /// Removes the least recently used records until the unshared records total at most `max_size` bytes.
+    /// Removes the least recently used records until the unshared records total at most `max_size`
+    /// bytes.
     pub(crate) async fn trim_cache(&self, max_size: u64) -> Result<()> {
         // Listing the records reads every image, so first check an upper bound of their size.
         let dir = self.inner.cache_mount_dir.clone();

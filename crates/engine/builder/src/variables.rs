@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use swarm_dockerfile::{Argument, Budget, Dockerfile, Instruction, ParseError};
 use swarm_image::Platform;
 
-/// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so they are excluded
-/// from its cache key.
+/// Proxy variables, which commands receive without an `ARG`. They do not affect a step's result, so
+/// they are excluded from its cache key.
 const PROXY_VARS: [&str; 10] = [
     "HTTP_PROXY",
     "http_proxy",
@@ -93,7 +93,8 @@ impl GlobalArgs {
         self.build_args.iter().filter(|(name, _)| PROXY_VARS.contains(&name.as_str()))
     }
 
-    /// Returns the build arguments that no `ARG` declares, including those in `unset`, which have no value.
+    /// Returns the build arguments that no `ARG` declares, including those in `unset`, which have
+    /// no value.
     pub fn unused_build_args(&self, file: &Dockerfile, unset: &[String]) -> Vec<String> {
         let names = self.build_args.keys().chain(unset);
         names.filter(|name| !is_predefined(name) && !is_declared(file, name)).cloned().collect()

@@ -1,5 +1,5 @@
-//! Hook for the trust policy of the node. The store describes an image and its provenance, and an [`Admission`] decides
-//! whether the image may be used. See `docs/design/image-trust.md`.
+//! Hook for the trust policy of the node. The store describes an image and its provenance, and an
+//! [`Admission`] decides whether the image may be used. See `docs/design/image-trust.md`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -40,7 +40,8 @@ pub struct PolicyViolation {
     pub is_enforced: bool,
 }
 
-/// An image that is about to be used. Its digests are derived from its content; its names are chosen by users.
+/// An image that is about to be used. Its digests are derived from its content; its names are
+/// chosen by users.
 #[derive(Clone, Debug, Default)]
 pub struct Candidate {
     /// The name or ID that the user specified.
@@ -53,7 +54,8 @@ pub struct Candidate {
     pub indexes: Vec<String>,
     /// All local tags and `name@digest` references of the image.
     pub names: Vec<ImageRef>,
-    /// Repositories from which this node pulled the image. The tags of these references are meaningless.
+    /// Repositories from which this node pulled the image. The tags of these references are
+    /// meaningless.
     pub pulled_from: Vec<ImageRef>,
     /// Whether the node had the image before it was first pulled, for example from a build.
     pub predates_pull: bool,
@@ -81,7 +83,8 @@ impl ImageStore {
         self.active_admission().is_some()
     }
 
-    /// Checks `image`, which `name` resolved to. Fails with [`ImageError::Rejected`], or returns an optional warning.
+    /// Checks `image`, which `name` resolved to. Fails with [`ImageError::Rejected`], or returns an
+    /// optional warning.
     pub async fn admit(
         &self,
         name: &str,
@@ -103,7 +106,8 @@ impl ImageStore {
         self.enforce(admission.check(self, candidate, options).await)
     }
 
-    /// Fails with [`ImageError::Rejected`] and counts the rejection if `violation` is enforced. Otherwise returns its warning.
+    /// Fails with [`ImageError::Rejected`] and counts the rejection if `violation` is enforced.
+    /// Otherwise returns its warning.
     pub fn enforce(&self, violation: Option<PolicyViolation>) -> Result<Option<String>> {
         let Some(violation) = violation else { return Ok(None) };
         if !violation.is_enforced {
@@ -119,8 +123,9 @@ impl ImageStore {
         self.inner.rejections.load(Ordering::Relaxed)
     }
 
-    /// Returns the violation by the image with this ID, which `name` resolved to at some time. Without `manifest`, all
-    /// manifests with the ID are considered: the ID determines the content of the layers.
+    /// Returns the violation by the image with this ID, which `name` resolved to at some time.
+    /// Without `manifest`, all manifests with the ID are considered: the ID determines the content
+    /// of the layers.
     pub async fn find_violation(
         &self,
         name: &str,
@@ -138,7 +143,8 @@ impl ImageStore {
         Ok(admission.check(self, &candidate, options).await)
     }
 
-    /// Returns the digest that `reference` has in its registry, if that is one of `manifests` or an index that lists one.
+    /// Returns the digest that `reference` has in its registry, if that is one of `manifests` or an
+    /// index that lists one.
     pub async fn confirm_in_registry(
         &self,
         reference: &ImageRef,

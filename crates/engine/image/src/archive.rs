@@ -1,9 +1,11 @@
-//! Loads images from `docker save` archives, OCI layout archives, and archives that combine both formats.
+//! Loads images from `docker save` archives, OCI layout archives, and archives that combine both
+//! formats.
 //!
-//! An archive may come from a pipe, so it is read in a single pass. Small documents are held in memory, and all other
-//! files are hashed while they are written to temporary files. The documents are then parsed and the required files are
-//! moved into the store. A Docker archive has no OCI manifest, so one is generated from the archive content alone, which
-//! results in the same digest on every node.
+//! An archive may come from a pipe, so it is read in a single pass. Small documents are held in
+//! memory, and all other files are hashed while they are written to temporary files. The documents
+//! are then parsed and the required files are moved into the store. A Docker archive has no OCI
+//! manifest, so one is generated from the archive content alone, which results in the same digest
+//! on every node.
 
 mod docker;
 mod layout;
@@ -37,14 +39,15 @@ const MAX_NAME_LEN: usize = 4096;
 const MAX_IMAGES: usize = 1000;
 /// Maximum length of a link chain.
 const MAX_LINK_HOPS: usize = 8;
-/// Maximum total size in bytes of the JSON documents read for one archive. A total limit is needed because many tags can
-/// reference the same large document. Real archives need a few megabytes.
+/// Maximum total size in bytes of the JSON documents read for one archive. A total limit is needed
+/// because many tags can reference the same large document. Real archives need a few megabytes.
 const MAX_DOCUMENT_BYTES: u64 = 256 << 20;
 /// Top-level documents that are held in memory and parsed.
 const TOP_LEVEL_DOCUMENTS: [&str; 4] =
     ["manifest.json", "index.json", "oci-layout", "repositories"];
 
-/// An image loaded from an archive. There is one entry per tag, or a single entry if the image has no tags.
+/// An image loaded from an archive. There is one entry per tag, or a single entry if the image has
+/// no tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadedImage {
     /// Reference in the familiar `name:tag` form.
@@ -60,7 +63,8 @@ pub struct LoadedImage {
 /// Options for loading an archive.
 #[derive(Clone, Debug, Default)]
 pub struct LoadOptions {
-    /// Whether to ignore the tags in the archive, so that an untrusted archive cannot replace a tag.
+    /// Whether to ignore the tags in the archive, so that an untrusted archive cannot replace a
+    /// tag.
     pub ignore_tags: bool,
     /// If set, images for other platforms are skipped.
     pub platform: Option<Platform>,
@@ -208,7 +212,8 @@ impl ArchiveContents {
         )))
     }
 
-    /// Moves a staged file into the blob store, once even if images share it. Returns its digest and size.
+    /// Moves a staged file into the blob store, once even if images share it. Returns its digest
+    /// and size.
     fn store_file(&mut self, inner: &Inner, name: &str) -> Result<(String, u64)> {
         let name = self.resolve_links(name)?;
         if let Some(blob) = self.stored.get(&name) {
@@ -273,11 +278,12 @@ impl<'a> DocumentReader<'a> {
     }
 }
 
-/// Maps a layer digest to its uncompressed digest and compression format. Avoids rereading layers that are shared by
-/// multiple images in an archive.
+/// Maps a layer digest to its uncompressed digest and compression format. Avoids rereading layers
+/// that are shared by multiple images in an archive.
 type LayerInfoCache = HashMap<String, (String, Compression)>;
 
-/// Verifies each layer against the configuration's diff IDs and returns the compression format of each layer.
+/// Verifies each layer against the configuration's diff IDs and returns the compression format of
+/// each layer.
 fn check_layers(
     inner: &Inner,
     config: &ConfigFile,
@@ -339,7 +345,8 @@ fn check_count(subject: &str, count: usize) -> Result<()> {
     Ok(())
 }
 
-/// Removes `.`, `..` and repeated slashes from a name. The result is only used as a map key, never as a filesystem path.
+/// Removes `.`, `..` and repeated slashes from a name. The result is only used as a map key, never
+/// as a filesystem path.
 fn normalize_name(name: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in name.split('/') {

@@ -1,4 +1,5 @@
-//! Manifests as stored in a registry, and the manifests of artifacts such as signatures. Performs no I/O.
+//! Manifests as stored in a registry, and the manifests of artifacts such as signatures. Performs
+//! no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,8 @@
-//! Content-addressed blob store in `blobs/sha256/<hex>` under the store root. All functions perform blocking I/O.
+//! Content-addressed blob store in `blobs/sha256/<hex>` under the store root. All functions perform
+//! blocking I/O.
 //!
-//! A blob is fully written, verified and synced before it is renamed into the store, so a crash never leaves a partial blob.
+//! A blob is fully written, verified and synced before it is renamed into the store, so a crash
+//! never leaves a partial blob.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -15,7 +17,8 @@ use super::error::{ImageError, IoContext, Result};
 use super::json::MAX_JSON_SIZE;
 use super::manifest::{Descriptor, Manifest};
 
-/// Maximum blob size in bytes. Real layers are far smaller; the limit guards against unbounded streams.
+/// Maximum blob size in bytes. Real layers are far smaller; the limit guards against unbounded
+/// streams.
 pub const MAX_BLOB_SIZE: u64 = 64 << 30;
 /// Size of the copy buffer in bytes.
 const CHUNK_SIZE: usize = 256 * 1024;
@@ -31,7 +34,8 @@ pub(super) struct Blobs {
 pub(super) struct StagedBlob {
     pub digest: String,
     pub size: u64,
-    /// Path of the temporary file. The file is not kept open, because an archive may contain thousands of files.
+    /// Path of the temporary file. The file is not kept open, because an archive may contain
+    /// thousands of files.
     pub path: TempPath,
 }
 
@@ -91,8 +95,8 @@ impl Blobs {
         manifest.blobs().map(|blob| blob.digest.as_str()).find(|digest| !self.has(digest))
     }
 
-    /// Returns the first blob with a size that differs from its descriptor in `manifest`. Descriptors without a size are
-    /// skipped.
+    /// Returns the first blob with a size that differs from its descriptor in `manifest`.
+    /// Descriptors without a size are skipped.
     pub(super) fn find_size_mismatch<'m>(&self, manifest: &'m Manifest) -> Option<&'m Descriptor> {
         manifest.blobs().find(|blob| blob.size > 0 && self.size(&blob.digest) != Some(blob.size))
     }
@@ -149,7 +153,8 @@ impl Blobs {
         Ok((staged.digest, staged.size))
     }
 
-    /// Stores a stream that must have the digest `expected`. The stream is verified even if the blob is already stored.
+    /// Stores a stream that must have the digest `expected`. The stream is verified even if the
+    /// blob is already stored.
     pub(super) fn put(&self, expected: &str, reader: impl Read) -> Result<()> {
         digest::hex_part(expected)?;
         let staged = self.stage(reader, &format!("blob {expected}"))?;
@@ -205,7 +210,8 @@ impl Blobs {
     }
 }
 
-/// Returns the files in `dir` that were last modified before `cutoff`. Empty if the directory does not exist.
+/// Returns the files in `dir` that were last modified before `cutoff`. Empty if the directory does
+/// not exist.
 pub(super) fn files_older_than(dir: &Path, cutoff: std::time::SystemTime) -> Result<Vec<PathBuf>> {
     let context = || format!("list {}", dir.display());
     let entries = match fs::read_dir(dir) {

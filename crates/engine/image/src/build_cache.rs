@@ -1,4 +1,5 @@
-//! Build cache, stored in `steps.json` under the store root. Each cached step retains the layers of its intermediate image.
+//! Build cache, stored in `steps.json` under the store root. Each cached step retains the layers of
+//! its intermediate image.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +15,8 @@ use super::json::parse_json;
 use super::manifest::Layer;
 use super::{ImageStore, Inner};
 
-/// Maximum number of cached steps. The file is rewritten on every change and uses a few hundred bytes per layer.
+/// Maximum number of cached steps. The file is rewritten on every change and uses a few hundred
+/// bytes per layer.
 const MAX_STEPS: usize = 2000;
 
 /// Cached result of a build step.
@@ -93,7 +95,8 @@ impl BuildCache {
 }
 
 impl ImageStore {
-    /// Returns the cached step for `key` if its layers still exist. `now` is in seconds since the Unix epoch.
+    /// Returns the cached step for `key` if its layers still exist. `now` is in seconds since the
+    /// Unix epoch.
     pub async fn find_cached_step(&self, key: &str, now: u64) -> Result<Option<CachedStep>> {
         let key = key.to_owned();
         self.with_inner(move |inner| {
@@ -165,8 +168,8 @@ impl ImageStore {
         self.inner.build_cache.entries.lock().values().cloned().collect()
     }
 
-    /// Removes the steps that match `filter`, along with their unreferenced layers. Returns the removed keys and the
-    /// number of bytes reclaimed.
+    /// Removes the steps that match `filter`, along with their unreferenced layers. Returns the
+    /// removed keys and the number of bytes reclaimed.
     pub async fn prune_steps(
         &self,
         filter: impl Fn(&CachedStep) -> bool + Send + 'static,

@@ -1,7 +1,7 @@
 //! Catalog of local images and their names, stored in `images.json` under the store root.
 //!
-//! The file is replaced atomically, so moving a name between images is a single operation. The store verifies that an
-//! image's content is complete before adding the image to the catalog.
+//! The file is replaced atomically, so moving a name between images is a single operation. The
+//! store verifies that an image's content is complete before adding the image to the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,9 +17,9 @@ use super::digest;
 use super::error::{ImageError, IoContext, Result};
 use super::json::parse_json;
 
-/// Minimum length of an ID prefix that can select an untagged image pulled for a client with the operator role. Without
-/// this limit, such a client could craft an image with an ID that starts with a name such as `db`, and that image would
-/// be used for the name.
+/// Minimum length of an ID prefix that can select an untagged image pulled for a client with the
+/// operator role. Without this limit, such a client could craft an image with an ID that starts
+/// with a name such as `db`, and that image would be used for the name.
 const MIN_UNTRUSTED_PREFIX_LEN: usize = 12;
 
 /// Catalog entry for an image.
@@ -33,14 +33,15 @@ pub(super) struct ImageRecord {
     pub tags: BTreeSet<String>,
     /// Familiar `name@digest` references used to pull the image. The digest may identify an index.
     pub digests: BTreeSet<String>,
-    /// Repositories in which the image had a tag that has since moved to another image. Services can still be pinned to
-    /// this image.
+    /// Repositories in which the image had a tag that has since moved to another image. Services
+    /// can still be pinned to this image.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_repositories: BTreeSet<String>,
     /// Stacks for which a restricted task fetched the complete image from a permitted source.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stacks: BTreeSet<String>,
-    /// Repositories from which the image was pulled. Unlike names, users can neither add nor remove them.
+    /// Repositories from which the image was pulled. Unlike names, users can neither add nor remove
+    /// them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub pulled_from: BTreeSet<String>,
     /// Whether the image was already in the store when it was first pulled.
@@ -92,7 +93,8 @@ impl ImageRecord {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Records {
     pub images: Vec<ImageRecord>,
-    /// Maps each multi-platform `name:tag` to its index digest. The image for the host platform carries the same tag.
+    /// Maps each multi-platform `name:tag` to its index digest. The image for the host platform
+    /// carries the same tag.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lists: BTreeMap<String, String>,
 }
@@ -141,7 +143,8 @@ impl Records {
         });
         let first = candidates.next().ok_or_else(|| ImageError::NotFound(name.to_owned()))?;
 
-        // Several manifests can share a config, for example with compressed and uncompressed layers.
+        // Several manifests can share a config, for example with compressed and uncompressed
+        // layers.
         match candidates.find(|other| other.id != first.id) {
             None => Ok(first),
             Some(second) => Err(ImageError::Ambiguous {
@@ -152,8 +155,8 @@ impl Records {
         }
     }
 
-    /// Adds an image or merges its names into an existing record, moving tags from other images as needed. Returns the
-    /// merged record.
+    /// Adds an image or merges its names into an existing record, moving tags from other images as
+    /// needed. Returns the merged record.
     pub(super) fn add(&mut self, mut record: ImageRecord) -> &ImageRecord {
         for image in &mut self.images {
             for tag in &record.tags {
@@ -200,7 +203,8 @@ impl Catalog {
         Ok(Self { path, current: RwLock::new(Arc::new(records)) })
     }
 
-    /// Returns whether the catalog file is missing, either because the store is new or because the file was lost.
+    /// Returns whether the catalog file is missing, either because the store is new or because the
+    /// file was lost.
     pub(super) fn is_missing(&self) -> bool {
         !self.path.exists()
     }

@@ -9,8 +9,8 @@ use super::manifest::{LAYER_GZIP, LAYER_TAR, LAYER_ZSTD};
 /// Read buffer size in bytes.
 const BUFFER_SIZE: usize = 128 * 1024;
 
-/// Base-2 logarithm of the maximum zstd window size, which bounds memory usage. Matches the highest compression levels
-/// of the `zstd` tool.
+/// Base-2 logarithm of the maximum zstd window size, which bounds memory usage. Matches the highest
+/// compression levels of the `zstd` tool.
 const ZSTD_WINDOW_LOG: u32 = 27;
 
 /// Memory limit for xz decompression, in KiB. The highest `xz` preset requires 65 MiB.

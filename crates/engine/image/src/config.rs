@@ -116,7 +116,8 @@ pub(super) struct RootFs {
 }
 
 impl ConfigFile {
-    /// Parses and validates a config. Old images may omit the platform, which then defaults to the host's.
+    /// Parses and validates a config. Old images may omit the platform, which then defaults to the
+    /// host's.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
         let mut config: Self = parse_json(bytes, "image configuration")?;
 

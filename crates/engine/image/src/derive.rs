@@ -16,8 +16,8 @@ use super::{ImageStore, Inner};
 /// Size of an empty tar archive in bytes.
 const EMPTY_ARCHIVE_SIZE: u64 = 1024;
 
-/// Reader that fails once the owner of `cancel_guard` has dropped it, so that a build can be canceled while it writes
-/// out a large sparse file.
+/// Reader that fails once the owner of `cancel_guard` has dropped it, so that a build can be
+/// canceled while it writes out a large sparse file.
 struct CancellableReader {
     reader: PipeReader,
     cancel_guard: Weak<()>,
@@ -33,8 +33,8 @@ impl Read for CancellableReader {
 }
 
 impl ImageStore {
-    /// Creates an image from `parent` plus the layer archive produced by `write_layer`. An empty archive adds no layer.
-    /// `created_by` describes the step in the image history.
+    /// Creates an image from `parent` plus the layer archive produced by `write_layer`. An empty
+    /// archive adds no layer. `created_by` describes the step in the image history.
     pub async fn derive(
         &self,
         parent: &Image,
@@ -88,8 +88,8 @@ impl Inner {
         Ok(self.store_documents(&config, &new_image.origin, layers)?.0)
     }
 
-    /// Stages the archive produced by `write_layer`. Returns `None` if the archive is empty. Fails if `write_layer`
-    /// fails or the owner of `cancel_guard` drops it.
+    /// Stages the archive produced by `write_layer`. Returns `None` if the archive is empty. Fails
+    /// if `write_layer` fails or the owner of `cancel_guard` drops it.
     pub(super) fn stage_layer(
         &self,
         write_layer: impl FnOnce(PipeWriter) -> io::Result<()> + Send,

@@ -10,8 +10,8 @@ use super::{ImageStore, Inner};
 
 /// Number of bytes written between disk space checks.
 const CHECK_INTERVAL_BYTES: u64 = 4 << 20;
-/// Estimated ratio of on-disk size to registry size: the compressed layers plus the unpacked files, which are about
-/// twice as large.
+/// Estimated ratio of on-disk size to registry size: the compressed layers plus the unpacked files,
+/// which are about twice as large.
 const DISK_USAGE_FACTOR: u64 = 3;
 
 impl ImageStore {

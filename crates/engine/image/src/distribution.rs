@@ -1,5 +1,5 @@
-//! Resolves an image name to a digest and platforms, so that a service can be pinned before any node pulls the image.
-//! Does not fetch layers or modify the store.
+//! Resolves an image name to a digest and platforms, so that a service can be pinned before any
+//! node pulls the image. Does not fetch layers or modify the store.
 
 use bytes::{Bytes, BytesMut};
 use swarm_reference::ImageRef;
@@ -26,9 +26,9 @@ pub struct Distribution {
 impl ImageStore {
     /// Resolves a name against its registry, falling back to local images.
     ///
-    /// A local image takes precedence in two cases: the name contains a digest, or it has no registry host and was
-    /// built, loaded or tagged on this node. This prevents an unrelated Docker Hub repository from replacing such an
-    /// image.
+    /// A local image takes precedence in two cases: the name contains a digest, or it has no
+    /// registry host and was built, loaded or tagged on this node. This prevents an unrelated
+    /// Docker Hub repository from replacing such an image.
     pub async fn resolve_distribution(
         &self,
         name: &str,
@@ -62,7 +62,8 @@ impl ImageStore {
         Registry::for_pull(&access, repository, auth, None).await?.list_tags().await
     }
 
-    /// Returns the digest to which a tag points in its registry. Mirrors are not used, because they may be outdated.
+    /// Returns the digest to which a tag points in its registry. Mirrors are not used, because they
+    /// may be outdated.
     pub async fn remote_digest(
         &self,
         reference: &ImageRef,
@@ -115,8 +116,8 @@ impl ImageStore {
         Ok(distribution)
     }
 
-    /// Returns the manifest or index for `name` from the local store, or from its registry if the image is not available
-    /// locally.
+    /// Returns the manifest or index for `name` from the local store, or from its registry if the
+    /// image is not available locally.
     pub async fn manifest_document(
         &self,
         name: &str,
@@ -126,7 +127,8 @@ impl ImageStore {
         match self.get_allowed(name, restriction).await {
             Err(ImageError::NotFound(_)) => {
                 let (_, bytes, _) = self.fetch_document(name, auth, restriction).await?;
-                // Validate the response so that arbitrary remote content is never returned to the caller.
+                // Validate the response so that arbitrary remote content is never returned to the
+                // caller.
                 Document::parse(&bytes)?;
                 Ok(bytes.to_vec())
             }
@@ -135,7 +137,8 @@ impl ImageStore {
         }
     }
 
-    /// Fetches the manifest or index from the first source that has it. Returns that source, the content and its digest.
+    /// Fetches the manifest or index from the first source that has it. Returns that source, the
+    /// content and its digest.
     pub(super) async fn fetch_document(
         &self,
         name: &str,

@@ -1,8 +1,8 @@
 //! Bounded reader for untrusted tar archives.
 //!
-//! The `tar` crate buffers entry metadata (long names, PAX records and sparse maps) at the size declared by the archive.
-//! Zeros compress well, so a small archive could consume gigabytes of memory. This module limits headers to
-//! [`MAX_HEADER_BYTES`] per entry.
+//! The `tar` crate buffers entry metadata (long names, PAX records and sparse maps) at the size
+//! declared by the archive. Zeros compress well, so a small archive could consume gigabytes of
+//! memory. This module limits headers to [`MAX_HEADER_BYTES`] per entry.
 
 use std::cell::Cell;
 use std::io::{self, Read};
@@ -13,8 +13,8 @@ use tar::Entry;
 use super::error::{ImageError, Result};
 use crate::excerpt;
 
-/// Maximum total header size per entry. Typical entries use a few hundred bytes, or about 64 KiB with the largest
-/// extended attributes that Linux supports.
+/// Maximum total header size per entry. Typical entries use a few hundred bytes, or about 64 KiB
+/// with the largest extended attributes that Linux supports.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 
 /// Maximum unpacked image size in bytes. The largest real images are tens of gigabytes.
@@ -23,7 +23,8 @@ pub(super) const MAX_UNPACKED_SIZE: u64 = 128 << 30;
 /// Tar block size in bytes.
 const BLOCK_SIZE: usize = 512;
 
-/// Reader with an adjustable byte limit. Pads the final block with zeros because Go clients may omit the trailing padding.
+/// Reader with an adjustable byte limit. Pads the final block with zeros because Go clients may
+/// omit the trailing padding.
 pub(super) struct LimitedReader<R> {
     inner: R,
     state: Rc<ReadState>,
@@ -33,7 +34,8 @@ pub(super) struct LimitedReader<R> {
     is_truncated: bool,
 }
 
-/// State that a [`LimitedReader`] shares with [`for_each`], because the `tar` crate owns the reader.
+/// State that a [`LimitedReader`] shares with [`for_each`], because the `tar` crate owns the
+/// reader.
 #[derive(Default)]
 struct ReadState {
     remaining_bytes: Cell<u64>,
@@ -82,8 +84,9 @@ impl<R: Read> LimitedReader<R> {
 }
 
 impl ReadState {
-    /// Converts an error of the `tar` crate. Its own messages quote unparsable header fields, which contain arbitrary
-    /// bytes if the input is not an archive, so only the errors of the underlying reader are passed on.
+    /// Converts an error of the `tar` crate. Its own messages quote unparsable header fields, which
+    /// contain arbitrary bytes if the input is not an archive, so only the errors of the underlying
+    /// reader are passed on.
     fn archive_error(&self, subject: &str, error: &io::Error) -> ImageError {
         if self.has_failed.get() {
             read_error(subject, error)
@@ -104,7 +107,8 @@ pub(super) fn read_error(subject: &str, error: &io::Error) -> ImageError {
     ImageError::Invalid(format!("{subject}: {reason}"))
 }
 
-/// Fails if the input that [`for_each`] left unread ends within the second block of the end-of-archive marker.
+/// Fails if the input that [`for_each`] left unread ends within the second block of the
+/// end-of-archive marker.
 pub(super) fn check_trailer(rest: impl Read, subject: &str) -> Result<()> {
     let length = io::copy(&mut rest.take(BLOCK_SIZE as u64), &mut io::sink());
     match length.map_err(|error| read_error(subject, &error))? {

@@ -7,14 +7,15 @@ use swarm_reference::ImageRefError;
 
 use crate::excerpt;
 
-/// Error returned by image operations. Messages are displayed to users verbatim, so they include the image, the registry
-/// and any expected and actual values.
+/// Error returned by image operations. Messages are displayed to users verbatim, so they include
+/// the image, the registry and any expected and actual values.
 #[derive(Debug, thiserror::Error)]
 pub enum ImageError {
     /// No local image matches the name, digest or ID.
     #[error("image not found: {}", excerpt(.0))]
     NotFound(String),
-    /// The image reference is malformed. `docker inspect` matches the message to move on to other object types.
+    /// The image reference is malformed. `docker inspect` matches the message to move on to other
+    /// object types.
     #[error("invalid reference format \"{}\": {reason}", excerpt(reference))]
     InvalidReference { reference: String, reason: String },
     /// A Dockerfile instruction that modifies the image config is invalid.
@@ -83,7 +84,8 @@ pub enum ImageError {
     /// The registry stopped responding.
     #[error("failed to pull {reference}: request to registry {registry} timed out")]
     Timeout { registry: String, reference: String },
-    /// The registry is overloaded or is rate limiting requests. `retry_after` is the delay requested by the registry.
+    /// The registry is overloaded or is rate limiting requests. `retry_after` is the delay
+    /// requested by the registry.
     #[error("failed to pull {reference}: registry {registry} is busy: {}", excerpt(reason))]
     Busy { registry: String, reference: String, reason: String, retry_after: Option<Duration> },
     /// The registry returned another error or an invalid response.
@@ -123,7 +125,8 @@ pub type Result<T, E = ImageError> = std::result::Result<T, E>;
 
 /// Extension trait that attaches the failed operation to an I/O error.
 pub(super) trait IoContext<T> {
-    /// Wraps the error in [`ImageError::Io`]. The closure returns a verb phrase that follows "failed to".
+    /// Wraps the error in [`ImageError::Io`]. The closure returns a verb phrase that follows
+    /// "failed to".
     fn context(self, context: impl FnOnce() -> String) -> Result<T>;
 }
 

@@ -17,8 +17,8 @@ pub struct GcCandidate {
 }
 
 impl ImageStore {
-    /// Returns all candidates, including images in use. Excludes images that were built, loaded or imported locally,
-    /// because they may have no other copy.
+    /// Returns all candidates, including images in use. Excludes images that were built, loaded or
+    /// imported locally, because they may have no other copy.
     pub async fn gc_candidates(&self) -> Result<Vec<GcCandidate>> {
         self.with_inner(|inner| {
             let records = inner.catalog.records();
@@ -39,9 +39,10 @@ impl ImageStore {
 }
 
 impl Records {
-    /// Returns whether the image is untagged or every tag can be fetched again. Pulls and pushes record a digest
-    /// reference for the repository, which shows that a remote copy exists. Manifest lists are never collectable,
-    /// because they receive a digest reference even if they were only created locally.
+    /// Returns whether the image is untagged or every tag can be fetched again. Pulls and pushes
+    /// record a digest reference for the repository, which shows that a remote copy exists.
+    /// Manifest lists are never collectable, because they receive a digest reference even if they
+    /// were only created locally.
     fn is_collectable(&self, record: &ImageRecord) -> bool {
         let is_manifest_list = record.tags.iter().any(|tag| self.lists.contains_key(tag));
         !is_manifest_list && record.tags.iter().all(|tag| record.has_repo_digest(tag))

@@ -65,7 +65,8 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Stores the layer, config and manifest, and returns the manifest digest. Does not add the image to the catalog.
+    /// Stores the layer, config and manifest, and returns the manifest digest. Does not add the
+    /// image to the catalog.
     fn import(&self, rootfs_tar: impl Read, new_image: NewImage) -> Result<String> {
         let context = || "read the imported archive".to_owned();
         let archive = compression::to_layer_format(rootfs_tar).context(context)?;

@@ -1,5 +1,6 @@
-//! Multi-platform images: an index and its manifests under a single name. Containers run the image for the host
-//! platform; the remaining images are stored for transfer to other nodes and registries.
+//! Multi-platform images: an index and its manifests under a single name. Containers run the image
+//! for the host platform; the remaining images are stored for transfer to other nodes and
+//! registries.
 
 use std::collections::BTreeSet;
 
@@ -25,8 +26,8 @@ pub struct IndexEntrySpec {
 }
 
 impl ImageStore {
-    /// Creates a manifest list from local images and returns the index digest. With `amend`, the images are added to the
-    /// existing list of that name.
+    /// Creates a manifest list from local images and returns the index digest. With `amend`, the
+    /// images are added to the existing list of that name.
     pub async fn create_index(
         &self,
         name: &str,
@@ -89,7 +90,8 @@ impl Records {
 }
 
 impl Inner {
-    /// Returns the manifest digest of the image `name`, and the manifest or index that the name refers to.
+    /// Returns the manifest digest of the image `name`, and the manifest or index that the name
+    /// refers to.
     pub(super) fn document(&self, name: &str) -> Result<(String, Vec<u8>)> {
         let records = self.catalog.records();
         let digest = &records.find(name)?.digest;

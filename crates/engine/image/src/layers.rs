@@ -1,7 +1,8 @@
-//! Unpacked layers, stored in `layers/<chain id>/diff` under the store root and mounted into containers with overlayfs.
+//! Unpacked layers, stored in `layers/<chain id>/diff` under the store root and mounted into
+//! containers with overlayfs.
 //!
-//! A layer directory is renamed to its final path only after it is complete and verified. Concurrent requests for the
-//! same layer wait for the first to finish.
+//! A layer directory is renamed to its final path only after it is complete and verified.
+//! Concurrent requests for the same layer wait for the first to finish.
 
 use std::collections::HashMap;
 use std::fs;
@@ -24,7 +25,8 @@ use super::unpack;
 const DIFF_DIR: &str = "diff";
 /// File containing the total size of the layer's files in bytes.
 const SIZE_FILE: &str = "size";
-/// Marker file that exists until the layer is synced. Contains the ID of the boot in which the layer was written.
+/// Marker file that exists until the layer is synced. Contains the ID of the boot in which the
+/// layer was written.
 const UNSYNCED_FILE: &str = "unsynced";
 /// Path of the kernel's current boot ID.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
@@ -73,8 +75,8 @@ impl Layers {
         Ok(layers)
     }
 
-    /// Removes layers that were not synced before the last shutdown, because their files may be empty. They are unpacked
-    /// again on demand.
+    /// Removes layers that were not synced before the last shutdown, because their files may be
+    /// empty. They are unpacked again on demand.
     fn remove_unsynced(&self) -> Result<()> {
         let boot_id = fs::read_to_string(BOOT_ID_PATH).unwrap_or_default();
         for chain_id in self.chain_ids()? {
@@ -95,7 +97,8 @@ impl Layers {
         Ok(self.dir.join(digest::hex_part(chain_id)?).join(DIFF_DIR))
     }
 
-    /// Returns an empty directory for images without layers, because overlayfs requires a lower directory.
+    /// Returns an empty directory for images without layers, because overlayfs requires a lower
+    /// directory.
     pub(super) fn empty_dir(&self) -> Result<PathBuf> {
         let path = self.dir.join("empty").join(DIFF_DIR);
         fs::create_dir_all(&path).context(|| format!("create directory {}", path.display()))?;
@@ -109,7 +112,8 @@ impl Layers {
         Ok(text.trim().parse().unwrap_or(0))
     }
 
-    /// Unpacks an image layer unless it is already unpacked. The caller must hold the lock for the chain ID.
+    /// Unpacks an image layer unless it is already unpacked. The caller must hold the lock for the
+    /// chain ID.
     pub(super) fn unpack(
         &self,
         blobs: &Blobs,
@@ -160,7 +164,8 @@ impl Layers {
     pub(super) fn remove(&self, chain_id: &str) -> Result<()> {
         let path = self.dir.join(digest::hex_part(chain_id)?);
 
-        // Rename first so that a crash cannot leave a partially deleted layer that appears complete.
+        // Rename first so that a crash cannot leave a partially deleted layer that appears
+        // complete.
         let trash = tempfile::TempDir::new_in(&self.staging_dir)
             .context(|| "create a temporary image directory".to_owned())?;
         match fs::rename(&path, trash.path().join("removed")) {
@@ -188,7 +193,8 @@ impl Layers {
 
 /// Syncs the filesystem on a background thread, because `syncfs` is slow under heavy write load.
 fn sync_in_background(layer_dir: PathBuf) {
-    // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the next boot.
+    // If the thread cannot be spawned, the marker remains and the layer is unpacked again after the
+    // next boot.
     let _ = std::thread::Builder::new().name("sync-layer".to_owned()).spawn(move || {
         if let Err(error) = sync_layer(&layer_dir) {
             tracing::warn!(%error, "failed to sync {}", layer_dir.display());
@@ -202,8 +208,8 @@ fn sync_layer(layer_dir: &Path) -> std::io::Result<()> {
     fs::remove_file(layer_dir.join(UNSYNCED_FILE))
 }
 
-/// Unpacks a layer, verifies its diff ID against the image config, and returns the unpacked size. Fails if the size
-/// exceeds `quota` bytes.
+/// Unpacks a layer, verifies its diff ID against the image config, and returns the unpacked size.
+/// Fails if the size exceeds `quota` bytes.
 fn unpack_verified(blobs: &Blobs, layer: &Layer, diff: &Path, quota: u64) -> Result<u64> {
     let (file, _) = blobs.open_blob(&layer.digest).map_err(|error| match error {
         ImageError::NotFound(digest) => {

@@ -1,4 +1,5 @@
-//! Incremental image creation for builds. Leases protect layers from deletion until the image is assembled.
+//! Incremental image creation for builds. Leases protect layers from deletion until the image is
+//! assembled.
 
 use std::io::{self, PipeWriter};
 use std::sync::Arc;
@@ -48,7 +49,8 @@ impl ImageStore {
         LayerLease { inner: self.inner.clone(), id }
     }
 
-    /// Creates a layer on top of `parents` from the archive produced by `write`. Returns `None` if the archive is empty.
+    /// Creates a layer on top of `parents` from the archive produced by `write`. Returns `None` if
+    /// the archive is empty.
     pub async fn add_layer(
         &self,
         parents: &[Layer],

@@ -1,9 +1,10 @@
 //! The node's image store: content-addressed blobs, tags and unpacked layers.
 //!
-//! Images come from archives ([`ImageStore::load`]), root filesystems ([`ImageStore::import`]), registries
-//! ([`ImageStore::pull`]), containers ([`ImageStore::derive`]), builds ([`ImageStore::assemble`]) and other nodes
-//! ([`ImageStore::put_blob`], then [`ImageStore::commit`]). Every image is stored as an OCI manifest, a configuration
-//! and layers, with the same digests on every node.
+//! Images come from archives ([`ImageStore::load`]), root filesystems ([`ImageStore::import`]),
+//! registries ([`ImageStore::pull`]), containers ([`ImageStore::derive`]), builds
+//! ([`ImageStore::assemble`]) and other nodes ([`ImageStore::put_blob`], then
+//! [`ImageStore::commit`]). Every image is stored as an OCI manifest, a configuration and layers,
+//! with the same digests on every node.
 #![forbid(unsafe_code)]
 
 mod admission;
@@ -104,8 +105,8 @@ pub use swarm_logging::excerpt;
 
 /// Retention period for unreferenced blobs, so that an interrupted pull can resume.
 const ORPHAN_RETENTION: Duration = Duration::from_secs(24 * 3600);
-/// Maximum number of layers of an image that are unpacked concurrently. Each uses one CPU, and more would be limited by
-/// disk I/O.
+/// Maximum number of layers of an image that are unpacked concurrently. Each uses one CPU, and more
+/// would be limited by disk I/O.
 const MAX_CONCURRENT_UNPACKS: usize = 4;
 
 /// The image store. Clones share state.
@@ -134,7 +135,8 @@ struct Inner {
 }
 
 impl ImageStore {
-    /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open a store at a time.
+    /// Opens or creates the store in `root` and cleans up after a crash. Only one process may open
+    /// a store at a time.
     pub async fn open(root: PathBuf, registries: RegistryAccess) -> Result<Self> {
         spawn_blocking(move || {
             blobs::create_private_dir(&root)?;
@@ -206,8 +208,8 @@ impl ImageStore {
         .await
     }
 
-    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing layers. The overlay's
-    /// upper directory should copy the owner and mode of the top layer.
+    /// Returns the image's layer directories for overlayfs, top layer first, unpacking missing
+    /// layers. The overlay's upper directory should copy the owner and mode of the top layer.
     pub async fn layer_dirs(&self, image: &Image) -> Result<Vec<PathBuf>> {
         self.unpack_layers(&image.layers).await
     }
@@ -265,17 +267,17 @@ impl ImageStore {
         self.with_inner(move |inner| inner.blobs.put(&expected_digest, reader)).await
     }
 
-    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or index. For an index, the
-    /// result contains only this platform's manifest until that manifest is stored too. The caller must therefore repeat
-    /// the call until no blob is missing.
+    /// Returns the digests and sizes in bytes of the blobs referenced by a stored manifest or
+    /// index. For an index, the result contains only this platform's manifest until that manifest
+    /// is stored too. The caller must therefore repeat the call until no blob is missing.
     pub async fn manifest_blobs(&self, digest: &str) -> Result<Vec<(String, u64)>> {
         let digest = digest.to_owned();
         self.with_inner(move |inner| inner.required_blobs(&digest)).await
     }
 
-    /// Registers an image after its blobs were stored individually. `digest` identifies its manifest or index. Fails if
-    /// a blob is missing or if `name` pins a different digest. With a restriction, the caller must have received every
-    /// blob that is not in [`Self::stack_blobs`].
+    /// Registers an image after its blobs were stored individually. `digest` identifies its
+    /// manifest or index. Fails if a blob is missing or if `name` pins a different digest. With a
+    /// restriction, the caller must have received every blob that is not in [`Self::stack_blobs`].
     pub async fn commit(
         &self,
         name: &str,
@@ -295,8 +297,8 @@ impl ImageStore {
         self.with_catalog_lock(move |inner| inner.register_image(&image.digest, &names)).await
     }
 
-    /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does not take over any
-    /// existing tag.
+    /// Unpacks a stored image and then tags it. An image that fails to unpack is removed and does
+    /// not take over any existing tag.
     async fn unpack_and_tag(&self, image: &Image, names: Names) -> Result<Image> {
         // Lease the layers because no record references them yet.
         let lease = self.create_lease();
@@ -379,7 +381,8 @@ impl Inner {
         Ok(needed)
     }
 
-    /// Returns the image with this manifest or index. Fails if it is incomplete or does not match the reference.
+    /// Returns the image with this manifest or index. Fails if it is incomplete or does not match
+    /// the reference.
     fn verify_received(&self, reference: &ImageRef, digest: &str, names: &Names) -> Result<Image> {
         digest::hex_part(digest)?;
 
@@ -414,8 +417,8 @@ impl Inner {
         Ok(image)
     }
 
-    /// Returns the image with this manifest. Fails if a blob is missing or its size differs from the manifest. `names`
-    /// is used in error messages.
+    /// Returns the image with this manifest. Fails if a blob is missing or its size differs from
+    /// the manifest. `names` is used in error messages.
     fn verify_complete(&self, digest: &str, names: &Names) -> Result<Image> {
         let missing = |digest: &str| ImageError::MissingBlob {
             image: names.display_name(),
@@ -444,7 +447,8 @@ impl Inner {
         })
     }
 
-    /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold `catalog_lock`.
+    /// Adds an image to the catalog. Fails if a blob is missing. The caller must hold
+    /// `catalog_lock`.
     fn register_image(&self, digest: &str, names: &Names) -> Result<Image> {
         let id = self.verify_complete(digest, names)?.id;
 

@@ -1,7 +1,8 @@
-//! OCI and Docker manifests and indexes, and the [`Image`] type built from a manifest and its config. Performs no I/O.
+//! OCI and Docker manifests and indexes, and the [`Image`] type built from a manifest and its
+//! config. Performs no I/O.
 //!
-//! The `oci-spec` crate's types are not used because they reject documents that Docker accepts, such as descriptors
-//! without a media type.
+//! The `oci-spec` crate's types are not used because they reject documents that Docker accepts,
+//! such as descriptors without a media type.
 
 mod variant;
 
@@ -38,7 +39,8 @@ const CONFIG_MEDIA_TYPES: [&str; 5] = [
 
 /// Operating systems that can be specified without an architecture.
 const OPERATING_SYSTEMS: [&str; 5] = ["linux", "windows", "darwin", "macos", "freebsd"];
-/// Architectures that can be specified without an OS. Each canonical name is followed by its aliases.
+/// Architectures that can be specified without an OS. Each canonical name is followed by its
+/// aliases.
 const ARCHITECTURES: [&[&str]; 9] = [
     &["amd64", "x86_64", "x86-64"],
     &["arm64", "aarch64"],
@@ -91,7 +93,8 @@ impl Descriptor {
         Self::new(media_type, digest::from_bytes(content), content.len() as u64)
     }
 
-    /// Returns whether this index entry is an image. Signatures and other artifacts use the platform `unknown`.
+    /// Returns whether this index entry is an image. Signatures and other artifacts use the
+    /// platform `unknown`.
     pub(super) fn is_image(&self) -> bool {
         self.platform.as_ref().is_none_or(|platform| platform.os != "unknown")
     }
@@ -110,7 +113,8 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
-    /// Creates an OCI manifest. Field order is fixed, so identical content always produces the same digest.
+    /// Creates an OCI manifest. Field order is fixed, so identical content always produces the same
+    /// digest.
     pub(super) fn oci(config: Descriptor, layers: Vec<Descriptor>) -> Self {
         Self { schema_version: 2, media_type: Some(OCI_MANIFEST.to_owned()), config, layers }
     }
@@ -144,7 +148,8 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Selects the entry with the newest variant that `target` can run. A sole entry without a platform also matches.
+    /// Selects the entry with the newest variant that `target` can run. A sole entry without a
+    /// platform also matches.
     pub(super) fn select(&self, name: &str, target: &Platform) -> Result<&Descriptor> {
         if self.manifests.is_empty() {
             return Err(ImageError::Invalid(format!("manifest list {name} is empty")));
@@ -202,7 +207,8 @@ pub(super) enum Document {
 }
 
 impl Document {
-    /// Parses either document type, detecting it from its fields because the media type is optional.
+    /// Parses either document type, detecting it from its fields because the media type is
+    /// optional.
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
         let value: serde_json::Value = parse_json(bytes, "manifest")?;
         let schema = value.get("schemaVersion").and_then(serde_json::Value::as_u64);
@@ -250,7 +256,8 @@ impl Platform {
         }
     }
 
-    /// Returns whether an image built for `self` runs on `target`. A missing variant matches any variant.
+    /// Returns whether an image built for `self` runs on `target`. A missing variant matches any
+    /// variant.
     pub fn is_compatible_with(&self, target: &Self) -> bool {
         let is_same_architecture = canonical_architecture(&self.architecture)
             == canonical_architecture(&target.architecture);
@@ -266,7 +273,8 @@ impl Platform {
 impl std::str::FromStr for Platform {
     type Err = ImageError;
 
-    /// Parses `os/architecture[/variant]`, or only an OS or architecture. The missing component defaults to the host's.
+    /// Parses `os/architecture[/variant]`, or only an OS or architecture. The missing component
+    /// defaults to the host's.
     fn from_str(text: &str) -> Result<Self> {
         const UNKNOWN: &str = "unknown operating system or architecture";
 

@@ -20,8 +20,9 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// Returns the names for a pull or transfer of `reference`: its name with `digest`, and its tag. A reference with a
-    /// digest never creates a tag, because the tag is not verified against that digest.
+    /// Returns the names for a pull or transfer of `reference`: its name with `digest`, and its
+    /// tag. A reference with a digest never creates a tag, because the tag is not verified against
+    /// that digest.
     pub(super) fn from_reference(reference: &ImageRef, digest: &str) -> Self {
         let mut tags = BTreeSet::new();
         if reference.digest.is_none() {
@@ -37,13 +38,15 @@ impl Names {
         }
     }
 
-    /// Applies a restriction: grants its stack access and drops the tags, because tags are shared by all users of the node.
+    /// Applies a restriction: grants its stack access and drops the tags, because tags are shared
+    /// by all users of the node.
     pub(super) fn with_restriction(self, restriction: Option<&Restriction>) -> Self {
         let Some(restriction) = restriction else { return self };
         Self { tags: BTreeSet::new(), stack: Some(restriction.stack.clone()), ..self }
     }
 
-    /// Points the tags at the index with this digest, and adds `name@digest` references for the index.
+    /// Points the tags at the index with this digest, and adds `name@digest` references for the
+    /// index.
     pub(super) fn set_index(&mut self, digest: String) {
         for tag in &self.tags {
             let name = tag.rsplit_once(':').map_or(tag.as_str(), |(name, _)| name);

@@ -83,8 +83,8 @@ impl ImageStore {
 }
 
 impl Inner {
-    /// Stores the config and manifest for existing layers and returns the manifest and config digests. Does not add the
-    /// image to the catalog.
+    /// Stores the config and manifest for existing layers and returns the manifest and config
+    /// digests. Does not add the image to the catalog.
     pub(super) fn store_documents(
         &self,
         config: &ConfigFile,

@@ -8,14 +8,15 @@ use std::path::Path;
 use super::error::Result;
 use super::{Image, ImageStore};
 
-/// Number of IDs per block. User namespaces map whole blocks, so one ID represents its block, which bounds the result.
+/// Number of IDs per block. User namespaces map whole blocks, so one ID represents its block, which
+/// bounds the result.
 const BLOCK_SIZE: u32 = 1 << 16;
 /// File next to a layer's directory that caches the result for the layer.
 const CACHE_FILE: &str = "owners.json";
 
 impl ImageStore {
-    /// Returns user and group IDs above 65,535 that own files in the image, with at least one ID from each block of 65,536
-    /// IDs that is in use. Each layer is scanned only once.
+    /// Returns user and group IDs above 65,535 that own files in the image, with at least one ID
+    /// from each block of 65,536 IDs that is in use. Each layer is scanned only once.
     pub async fn high_owner_ids(&self, image: &Image) -> Result<BTreeSet<u32>> {
         let mut ids = BTreeSet::new();
         for (layer, dir) in image.layers.iter().rev().zip(self.layer_dirs(image).await?) {
@@ -47,7 +48,8 @@ fn load_or_scan(layer: &Path) -> Vec<u32> {
     ids
 }
 
-/// Scans a layer without following symlinks. Layers are immutable, so it is safe to access their files by path.
+/// Scans a layer without following symlinks. Layers are immutable, so it is safe to access their
+/// files by path.
 fn scan(layer: &Path) -> Vec<u32> {
     let mut blocks = BTreeMap::new();
     if let Ok(meta) = fs::metadata(layer) {

@@ -1,4 +1,5 @@
-//! Pulls Docker plugins. A plugin is distributed like an image with a different config, and is not added to the store.
+//! Pulls Docker plugins. A plugin is distributed like an image with a different config, and is not
+//! added to the store.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -28,7 +29,8 @@ pub struct RemotePlugin {
 }
 
 impl ImageStore {
-    /// Fetches the manifest and the config of a plugin. Fails if `name` refers to anything else, such as an image.
+    /// Fetches the manifest and the config of a plugin. Fails if `name` refers to anything else,
+    /// such as an image.
     pub async fn resolve_plugin(
         &self,
         name: &str,
@@ -58,8 +60,8 @@ impl ImageStore {
         Ok(RemotePlugin { digest, config, registry, layers: manifest.layers })
     }
 
-    /// Downloads the layers of a plugin and unpacks each into a subdirectory of the empty directory `dir`. Returns the names
-    /// of the subdirectories, base layer first. `progress` must not block.
+    /// Downloads the layers of a plugin and unpacks each into a subdirectory of the empty directory
+    /// `dir`. Returns the names of the subdirectories, base layer first. `progress` must not block.
     pub async fn pull_plugin(
         &self,
         plugin: &RemotePlugin,
@@ -96,7 +98,8 @@ impl ImageStore {
     }
 }
 
-/// Unpacks a layer archive into the new directory `target` and deletes the archive. Returns the unpacked size in bytes.
+/// Unpacks a layer archive into the new directory `target` and deletes the archive. Returns the
+/// unpacked size in bytes.
 fn unpack_archive(archive: &Path, target: &Path, quota: u64) -> Result<u64> {
     let context = || "unpack a plugin layer".to_owned();
     fs::create_dir(target).context(context)?;

@@ -1,7 +1,8 @@
 //! Pulls images using the OCI distribution protocol.
 //!
-//! The manifest is fetched first, followed by the missing layers in parallel. Interrupted downloads are resumed by the
-//! next pull. All content is verified against its digest. Credentials are never stored or logged.
+//! The manifest is fetched first, followed by the missing layers in parallel. Interrupted downloads
+//! are resumed by the next pull. All content is verified against its digest. Credentials are never
+//! stored or logged.
 
 #[cfg(test)]
 mod access_tests;
@@ -24,7 +25,8 @@ use super::manifest::{Descriptor, Document, Manifest, Platform};
 use super::registry::{self, Registry, RegistryAuth};
 use super::{Image, ImageStore, Names, Restriction, blobs, digest};
 
-/// Maximum number of concurrent layer downloads. Docker uses three; registries rarely allow more than a few per client.
+/// Maximum number of concurrent layer downloads. Docker uses three; registries rarely allow more
+/// than a few per client.
 const MAX_CONCURRENT_LAYERS: usize = 4;
 /// Interval for checking whether a blob being downloaded has arrived from another source.
 const BLOB_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,11 +41,11 @@ pub struct PullOptions {
     pub auth: Option<RegistryAuth>,
     /// Maximum time to wait for data from the registry. Defaults to 30 seconds.
     pub response_timeout: Option<Duration>,
-    /// Whether to store the image without a name. Used when pulling for another platform, so that the name keeps
-    /// referring to the host platform's image.
+    /// Whether to store the image without a name. Used when pulling for another platform, so that
+    /// the name keeps referring to the host platform's image.
     pub unnamed: bool,
-    /// Set when pulling for an operator's task. Such a pull may reuse only its own stack's blobs; other blobs are
-    /// downloaded even if they are cached.
+    /// Set when pulling for an operator's task. Such a pull may reuse only its own stack's blobs;
+    /// other blobs are downloaded even if they are cached.
     pub restriction: Option<Restriction>,
 }
 
@@ -225,8 +227,8 @@ impl ImageStore {
         Ok(ResolvedManifest { digest, pinned_digest, manifest })
     }
 
-    /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per registry, so that a slow
-    /// registry cannot block pulls from other registries.
+    /// Downloads a blob if it is missing. Concurrent downloads of a blob are serialized per
+    /// registry, so that a slow registry cannot block pulls from other registries.
     async fn fetch_blob(
         &self,
         registry: &Registry,
@@ -256,7 +258,8 @@ impl ImageStore {
         Ok(())
     }
 
-    /// Waits until the blob exists locally, for example because a faster registry or another node supplied it.
+    /// Waits until the blob exists locally, for example because a faster registry or another node
+    /// supplied it.
     async fn wait_for_blob(&self, digest: &str) {
         while !self.has_blob(digest).await {
             tokio::time::sleep(BLOB_POLL_INTERVAL).await;
@@ -271,8 +274,8 @@ impl ImageStore {
     }
 }
 
-/// Returns the file name for a partial download. The name includes the registry so that one registry cannot corrupt a
-/// download from another.
+/// Returns the file name for a partial download. The name includes the registry so that one
+/// registry cannot corrupt a download from another.
 fn partial_name(registry: &str, digest: &str) -> Result<String> {
     let registry = digest::from_bytes(registry.as_bytes());
     Ok(format!("{}-{}", digest::hex_part(digest)?, digest::hex_part(&registry)?))

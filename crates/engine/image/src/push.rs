@@ -1,5 +1,5 @@
-//! Pushes images using the OCI distribution protocol. Content is uploaded exactly as stored, which preserves image and
-//! index digests.
+//! Pushes images using the OCI distribution protocol. Content is uploaded exactly as stored, which
+//! preserves image and index digests.
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use swarm_reference::ImageRef;
@@ -44,7 +44,8 @@ pub struct PushResult {
 }
 
 impl ImageStore {
-    /// Pushes an image to the registry specified by `name`. `progress` is called frequently and must not block.
+    /// Pushes an image to the registry specified by `name`. `progress` is called frequently and
+    /// must not block.
     pub async fn push(
         &self,
         name: &str,
@@ -54,7 +55,8 @@ impl ImageStore {
         let reference = ImageRef::parse(name)?;
         let name = reference.tagged_name();
 
-        // One lookup, because a tag that moves in between would give one image the digest of another.
+        // One lookup, because a tag that moves in between would give one image the digest of
+        // another.
         let (manifest_digest, bytes) = self.with_inner(move |inner| inner.document(&name)).await?;
         let digest = digest::from_bytes(&bytes);
         let size = bytes.len() as u64;

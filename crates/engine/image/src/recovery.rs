@@ -1,5 +1,6 @@
-//! Rebuilds a lost catalog from the content store. Every manifest with complete content is recovered as an image, so
-//! only names are lost. Without recovery, all content would be treated as orphaned and deleted.
+//! Rebuilds a lost catalog from the content store. Every manifest with complete content is
+//! recovered as an image, so only names are lost. Without recovery, all content would be treated as
+//! orphaned and deleted.
 
 use super::Inner;
 use super::catalog::{ImageRecord, Records};

@@ -1,7 +1,7 @@
 //! OCI distribution client for a single repository.
 //!
-//! Registries are untrusted, so responses are subject to size limits and timeouts. Credentials are sent only to the
-//! registry and to the token service that it specifies.
+//! Registries are untrusted, so responses are subject to size limits and timeouts. Credentials are
+//! sent only to the registry and to the token service that it specifies.
 
 mod access;
 mod auth;
@@ -45,8 +45,8 @@ const DOCKER_HUB: &str = "docker.io";
 const DOCKER_HUB_API: &str = "registry-1.docker.io";
 /// Maximum time to wait for data from a registry.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`]. Prevents a slow
-/// registry from stalling a pull.
+/// Total timeout for requests other than blob transfers, as a multiple of [`READ_TIMEOUT`].
+/// Prevents a slow registry from stalling a pull.
 const REQUEST_TIMEOUT_FACTOR: u32 = 4;
 /// Accepted manifest media types, in order of preference.
 const MANIFEST_MEDIA_TYPES: [&str; 4] =
@@ -89,7 +89,8 @@ impl BlobStream {
 }
 
 impl Registry {
-    /// Creates a pull client for the repository of `reference`. Requests fail if no data arrives within `response_timeout`.
+    /// Creates a pull client for the repository of `reference`. Requests fail if no data arrives
+    /// within `response_timeout`.
     pub(super) async fn for_pull(
         access: &RegistryAccess,
         reference: &ImageRef,
@@ -134,7 +135,8 @@ impl Registry {
         })
     }
 
-    /// Creates pull clients for the registry's mirrors and cache, and for the upstream registry, which alone receives `auth`.
+    /// Creates pull clients for the registry's mirrors and cache, and for the upstream registry,
+    /// which alone receives `auth`.
     pub(super) async fn pull_sources(
         access: &RegistryAccess,
         reference: &ImageRef,
@@ -165,15 +167,16 @@ impl Registry {
         Ok(mirrors)
     }
 
-    /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is `None`. Returns the
-    /// content and its digest.
+    /// Fetches the manifest or index identified by `digest`, or by the reference if `digest` is
+    /// `None`. Returns the content and its digest.
     pub(super) async fn fetch_manifest(&self, digest: Option<&str>) -> Result<(Bytes, String)> {
         let expected = digest.or(self.reference.digest.as_deref());
         let name = expected.or(self.reference.tag.as_deref()).unwrap_or_default();
         retry::while_busy(|| self.try_fetch_manifest(name, expected)).await
     }
 
-    /// Fetches the manifest or index with another tag than that of the reference. Returns the content and its digest.
+    /// Fetches the manifest or index with another tag than that of the reference. Returns the
+    /// content and its digest.
     pub(super) async fn fetch_tagged_manifest(&self, tag: &str) -> Result<(Bytes, String)> {
         retry::while_busy(|| self.try_fetch_manifest(tag, None)).await
     }
@@ -202,7 +205,8 @@ impl Registry {
         Ok((bytes, actual))
     }
 
-    /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to arbitrary hosts.
+    /// Opens a blob at `offset`. URLs in the descriptor are ignored because they can point to
+    /// arbitrary hosts.
     pub(super) async fn open_blob(&self, blob: &Descriptor, offset: u64) -> Result<BlobStream> {
         let mut request = self.http.get(format!("{}/blobs/{}", self.url, blob.digest));
         if offset > 0 {

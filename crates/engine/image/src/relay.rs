@@ -1,6 +1,8 @@
-//! Streams images from the cluster registry on behalf of nodes that have no credentials for it. Content is not stored locally.
+//! Streams images from the cluster registry on behalf of nodes that have no credentials for it.
+//! Content is not stored locally.
 //!
-//! Only content referenced by the named image is relayed. The receiver verifies it against its digest.
+//! Only content referenced by the named image is relayed. The receiver verifies it against its
+//! digest.
 
 use std::io;
 
@@ -15,7 +17,8 @@ use super::registry::Registry;
 use super::{ImageStore, Restriction};
 
 impl ImageStore {
-    /// Returns whether `name` is in the cluster registry and `restriction` allows using this node's credentials for it.
+    /// Returns whether `name` is in the cluster registry and `restriction` allows using this node's
+    /// credentials for it.
     pub fn can_relay(&self, name: &str, restriction: Option<&Restriction>) -> bool {
         let access = self.registries().with_restriction(restriction);
         ImageRef::parse(name)
@@ -28,8 +31,8 @@ impl ImageStore {
         Ok(digest)
     }
 
-    /// Opens a manifest or blob of the image `name` in its registry. Fails with [`ImageError::NotFound`] if `digest` is
-    /// not part of that image.
+    /// Opens a manifest or blob of the image `name` in its registry. Fails with
+    /// [`ImageError::NotFound`] if `digest` is not part of that image.
     pub async fn relay_blob(
         &self,
         name: &str,

@@ -34,9 +34,10 @@ pub enum Removed {
 impl ImageStore {
     /// Removes a name, and deletes the image if no tags remain.
     ///
-    /// `in_use` maps image IDs to a container that uses the image, preferably a running one. Removing the last name of
-    /// such an image requires `force`, and its content is always retained. Removing an image by ID requires `force` if it
-    /// has multiple tags, and is not possible while a container runs it.
+    /// `in_use` maps image IDs to a container that uses the image, preferably a running one.
+    /// Removing the last name of such an image requires `force`, and its content is always
+    /// retained. Removing an image by ID requires `force` if it has multiple tags, and is not
+    /// possible while a container runs it.
     pub async fn remove(
         &self,
         name: &str,
@@ -149,8 +150,9 @@ impl Inner {
         (blobs, chains)
     }
 
-    /// Cleans up after crashes and abandoned transfers: removes unreferenced unpacked layers, plus unreferenced blobs
-    /// and partial downloads older than `cutoff`. Requires exclusive access to the store.
+    /// Cleans up after crashes and abandoned transfers: removes unreferenced unpacked layers, plus
+    /// unreferenced blobs and partial downloads older than `cutoff`. Requires exclusive access to
+    /// the store.
     pub(super) fn remove_orphans(&self, cutoff: SystemTime) -> Result<()> {
         let (blobs, chains) = self.referenced_content(&self.catalog.records());
 
@@ -170,7 +172,8 @@ impl Inner {
     }
 }
 
-/// Returns `tag`, plus the image's digest references in the same repository if this is its last tag there.
+/// Returns `tag`, plus the image's digest references in the same repository if this is its last tag
+/// there.
 fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
     let repository = strip_tag(&tag);
     let tags_in_repository =
@@ -185,7 +188,8 @@ fn references_to_untag(record: &ImageRecord, tag: String) -> BTreeSet<String> {
     untagged
 }
 
-/// Returns the names that removing `name` deletes from `record`. Fails with Docker's messages, which clients match.
+/// Returns the names that removing `name` deletes from `record`. Fails with Docker's messages,
+/// which clients match.
 fn names_to_remove(
     record: &ImageRecord,
     name: &str,
@@ -236,7 +240,8 @@ fn check_removal_by_id(record: &ImageRecord, force: bool, user: Option<&ImageUse
     Err(ImageError::Conflict(format!("unable to delete {id} ({remedy}) - image {reason}")))
 }
 
-/// Returns the image's familiar `name:tag` or `name@digest` that matches `name`, or `None` if `name` is an ID or digest.
+/// Returns the image's familiar `name:tag` or `name@digest` that matches `name`, or `None` if
+/// `name` is an ID or digest.
 fn matching_reference(record: &ImageRecord, name: &str) -> Option<String> {
     let reference = ImageRef::parse(name).ok()?;
     let familiar = match &reference.digest {

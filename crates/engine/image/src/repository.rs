@@ -1,4 +1,5 @@
-//! Direct access to the manifests and small blobs of a repository in a registry. Does not modify the store.
+//! Direct access to the manifests and small blobs of a repository in a registry. Does not modify
+//! the store.
 
 mod attachment;
 mod copy;
@@ -124,7 +125,8 @@ impl Repository {
 
     /// Replaces the manifest of a tag with the result of `update`, until `update` returns `None`.
     ///
-    /// Registries have no conditional writes. Reading the tag again detects most concurrent updates by other hosts.
+    /// Registries have no conditional writes. Reading the tag again detects most concurrent updates
+    /// by other hosts.
     pub async fn update_tag<F>(
         &self,
         tag: &str,

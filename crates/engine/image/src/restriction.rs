@@ -1,9 +1,9 @@
 //! Access control for the images of tasks created by clients with the `operator` role.
 //!
-//! The store shares blobs and unpacked layers between all images, and digests are not secret, so possession of a digest
-//! must not grant access to cached content. A restricted task uses a cached image only if an admin stored it in a
-//! repository that the task may use, or if the task's stack has already received it from that repository. Otherwise
-//! the content must be fetched again.
+//! The store shares blobs and unpacked layers between all images, and digests are not secret, so
+//! possession of a digest must not grant access to cached content. A restricted task uses a cached
+//! image only if an admin stored it in a repository that the task may use, or if the task's stack
+//! has already received it from that repository. Otherwise the content must be fetched again.
 
 use std::collections::HashSet;
 
@@ -23,7 +23,8 @@ const TAR_BLOCK_SIZE: u64 = 512;
 pub struct Restriction {
     /// The task's stack; empty if it has none.
     pub stack: String,
-    /// Whether the task may use this node's cached images from the requested repository, and this node's registry credentials.
+    /// Whether the task may use this node's cached images from the requested repository, and this
+    /// node's registry credentials.
     pub repository_allowed: bool,
 }
 
@@ -41,8 +42,8 @@ impl Restriction {
 }
 
 impl ImageStore {
-    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the restriction excludes. Image IDs
-    /// are not accepted under a restriction.
+    /// Like [`Self::get`], but fails with [`ImageError::NotFound`] for an image that the
+    /// restriction excludes. Image IDs are not accepted under a restriction.
     pub async fn get_allowed(
         &self,
         name: &str,
@@ -56,7 +57,8 @@ impl ImageStore {
         .await
     }
 
-    /// Returns whether the blob is part of the image that [`Self::get_allowed`] returns, or of the index that `name` refers to.
+    /// Returns whether the blob is part of the image that [`Self::get_allowed`] returns, or of the
+    /// index that `name` refers to.
     pub async fn image_has_blob(
         &self,
         name: &str,
@@ -81,7 +83,8 @@ impl ImageStore {
                 return Ok(true);
             }
 
-            // Only trust an index that an admin assembled, because an index from a registry can reference any manifest.
+            // Only trust an index that an admin assembled, because an index from a registry can
+            // reference any manifest.
             Ok(records
                 .index_digest(&name)
                 .is_some_and(|index| inner.index_blobs(index).contains(&digest)))
@@ -89,7 +92,8 @@ impl ImageStore {
         .await
     }
 
-    /// Returns the digests of the blobs that the stack has already received. They need not be sent again.
+    /// Returns the digests of the blobs that the stack has already received. They need not be sent
+    /// again.
     pub async fn stack_blobs(&self, stack: &str) -> Result<HashSet<String>> {
         let stack = stack.to_owned();
         self.with_inner(move |inner| {
@@ -99,8 +103,9 @@ impl ImageStore {
         .await
     }
 
-    /// Checks the layers of a restricted image against its configuration. Unpacking skips this check for a layer that is already
-    /// unpacked, so a configuration could otherwise claim the layers of another image.
+    /// Checks the layers of a restricted image against its configuration. Unpacking skips this
+    /// check for a layer that is already unpacked, so a configuration could otherwise claim the
+    /// layers of another image.
     pub(super) async fn verify_layers(
         &self,
         image: &Image,
@@ -155,7 +160,8 @@ impl Records {
 }
 
 impl Inner {
-    /// Returns the digests of an image's manifest, configuration and layers; none if the manifest is unreadable.
+    /// Returns the digests of an image's manifest, configuration and layers; none if the manifest
+    /// is unreadable.
     fn image_blobs(&self, record: &ImageRecord) -> Vec<String> {
         let Ok(manifest) = self.read_manifest(&record.digest) else { return Vec::new() };
         manifest.blobs().map(|blob| &blob.digest).chain([&record.digest]).cloned().collect()
@@ -168,9 +174,9 @@ impl Inner {
         let (actual, size) =
             HashingReader::new(decoded, MAX_BLOB_SIZE).finish().context(context)?;
 
-        // A chain ID is the digest of the string "<parent chain ID> <diff ID>". A base layer with that string as its
-        // content would have the same chain ID, and so would reuse another image's unpacked layer. The string is shorter
-        // than any tar archive.
+        // A chain ID is the digest of the string "<parent chain ID> <diff ID>". A base layer with
+        // that string as its content would have the same chain ID, and so would reuse another
+        // image's unpacked layer. The string is shorter than any tar archive.
         if (1..TAR_BLOCK_SIZE).contains(&size) {
             return Err(ImageError::Invalid(format!("layer {} is not an archive", layer.digest)));
         }

@@ -1,8 +1,8 @@
 //! Exports images to an archive that this store, Docker and OCI tools can load.
 //!
-//! The archive is an OCI image layout with an additional Docker `manifest.json`, and its bytes are deterministic. For a
-//! multi-platform name, the archive includes every locally available image, and `manifest.json` references the image for
-//! the host platform.
+//! The archive is an OCI image layout with an additional Docker `manifest.json`, and its bytes are
+//! deterministic. For a multi-platform name, the archive includes every locally available image,
+//! and `manifest.json` references the image for the host platform.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -30,12 +30,14 @@ struct SelectedImage {
 }
 
 impl ImageStore {
-    /// Writes the named images to a single archive and returns the writer. Images specified by ID are exported without a tag.
+    /// Writes the named images to a single archive and returns the writer. Images specified by ID
+    /// are exported without a tag.
     pub async fn save<W: Write + Send + 'static>(&self, names: &[String], writer: W) -> Result<W> {
         self.save_for_platform(names, None, writer).await
     }
 
-    /// Like [`Self::save`]. With `platform`, only that platform of a multi-platform image is written.
+    /// Like [`Self::save`]. With `platform`, only that platform of a multi-platform image is
+    /// written.
     pub async fn save_for_platform<W: Write + Send + 'static>(
         &self,
         names: &[String],
@@ -68,8 +70,8 @@ impl ImageStore {
         self.with_inner(move |inner| inner.write_archive(selection, writer)).await
     }
 
-    /// Writes images that are not in the catalog, one per platform, to an archive that tags them with `names`. Returns
-    /// the digest of the manifest or index.
+    /// Writes images that are not in the catalog, one per platform, to an archive that tags them
+    /// with `names`. Returns the digest of the manifest or index.
     pub async fn export(
         &self,
         images: Vec<ImageParts>,

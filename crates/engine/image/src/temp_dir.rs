@@ -45,7 +45,8 @@ impl Drop for TempDir {
                 tracing::warn!(%error, "failed to remove {}", path.display());
             }
         };
-        // Deleting many files is slow. If the thread cannot be spawned, the daemon cleans up on its next start.
+        // Deleting many files is slow. If the thread cannot be spawned, the daemon cleans up on its
+        // next start.
         let _ = std::thread::Builder::new().name("remove-dir".to_owned()).spawn(remove);
     }
 }
@@ -56,8 +57,9 @@ impl ImageStore {
         TempDir::new_in(&self.inner.root.join("tmp"))
     }
 
-    /// Extracts an archive, optionally compressed in any common format, into an empty directory. Entries cannot escape
-    /// the directory. Files are owned by root unless `preserve_owners` is set.
+    /// Extracts an archive, optionally compressed in any common format, into an empty directory.
+    /// Entries cannot escape the directory. Files are owned by root unless `preserve_owners` is
+    /// set.
     pub async fn unpack(
         &self,
         archive: impl Read + Send + 'static,

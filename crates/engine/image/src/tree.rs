@@ -1,5 +1,5 @@
-//! Merged view of an image's filesystem, read directly from the layer directories without mounting. Symlinks are
-//! resolved within the image.
+//! Merged view of an image's filesystem, read directly from the layer directories without mounting.
+//! Symlinks are resolved within the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -77,7 +77,8 @@ impl Node {
         self.meta.is_dir()
     }
 
-    /// Returns the backing path on the host. For a directory in multiple layers, this is the topmost one.
+    /// Returns the backing path on the host. For a directory in multiple layers, this is the
+    /// topmost one.
     pub fn host_path(&self) -> &Path {
         self.host_paths.first().map_or(Path::new(""), PathBuf::as_path)
     }
@@ -158,8 +159,8 @@ impl Tree {
         Ok(children)
     }
 
-    /// Resolves a path from the root, following symlinks. A symlink in the final component is followed only if
-    /// `follow_last` is set.
+    /// Resolves a path from the root, following symlinks. A symlink in the final component is
+    /// followed only if `follow_last` is set.
     pub fn resolve(&self, path: &Path, follow_last: bool) -> io::Result<Resolution> {
         let mut pending: Vec<OsString> = reversed_components(path);
         let mut resolution =

@@ -1,8 +1,9 @@
 //! Extracts a layer archive into a directory suitable for use as an overlayfs lower directory.
 //!
-//! Names, links, sizes and extended attributes are untrusted. All filesystem access uses [`root::LayerRoot`], which
-//! cannot escape the directory. OCI whiteouts are converted to overlayfs whiteouts. The caller ([`super::layers`])
-//! decompresses the archive, verifies its digest and removes the directory on failure.
+//! Names, links, sizes and extended attributes are untrusted. All filesystem access uses
+//! [`root::LayerRoot`], which cannot escape the directory. OCI whiteouts are converted to overlayfs
+//! whiteouts. The caller ([`super::layers`]) decompresses the archive, verifies its digest and
+//! removes the directory on failure.
 
 mod path;
 mod root;
@@ -25,8 +26,8 @@ use super::error::{ImageError, IoContext, Result};
 
 /// Maximum number of entries per layer. The largest real layers have a few hundred thousand.
 pub(super) const MAX_ENTRIES: u64 = 2_000_000;
-/// Maximum total length in bytes of a layer's directory paths, which are held in memory during extraction. Real layers
-/// use a few megabytes.
+/// Maximum total length in bytes of a layer's directory paths, which are held in memory during
+/// extraction. Real layers use a few megabytes.
 const MAX_DIR_PATH_BYTES: usize = 64 << 20;
 /// Maximum size representable in a ustar header. Larger sizes appear only in the PAX header.
 const USTAR_MAX_SIZE: u64 = 0o77_777_777_777;
@@ -37,15 +38,16 @@ const AUFS_META_PREFIX: &[u8] = b".wh..wh.";
 const PAX_XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
 const PAX_SPARSE_PREFIX: &[u8] = b"GNU.sparse.";
 
-/// Extracts an uncompressed tar stream into the empty directory `dest`, up to the end-of-archive marker. Returns the
-/// total file size in bytes, and fails if it exceeds `quota`.
+/// Extracts an uncompressed tar stream into the empty directory `dest`, up to the end-of-archive
+/// marker. Returns the total file size in bytes, and fails if it exceeds `quota`.
 pub(super) fn unpack(reader: impl Read, dest: &Path, quota: u64) -> Result<u64> {
     let size = unpack_as(reader, dest, quota, ArchiveKind::Layer)?;
     LayerRoot::open(dest)?.sync()?;
     Ok(size)
 }
 
-/// Like [`unpack`], but without whiteout handling or syncing. Files are owned by root unless `preserve_owners` is set.
+/// Like [`unpack`], but without whiteout handling or syncing. Files are owned by root unless
+/// `preserve_owners` is set.
 pub(super) fn unpack_plain(
     reader: impl Read,
     dest: &Path,
@@ -246,7 +248,8 @@ fn owner_id(id: u64, path: &EntryPath) -> Result<u32> {
     u32::try_from(id).map_err(|_| path.unsafe_entry_error("owner ID does not fit in 32 bits"))
 }
 
-/// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract different entries.
+/// Rejects conflicting PAX and ustar sizes, which would cause different tar parsers to extract
+/// different entries.
 fn check_pax_size(pax_size: &[u8], header_size: u64, path: &EntryPath) -> Result<()> {
     let size = std::str::from_utf8(pax_size).ok().and_then(|text| text.parse::<u64>().ok());
     match size {
@@ -258,8 +261,8 @@ fn check_pax_size(pax_size: &[u8], header_size: u64, path: &EntryPath) -> Result
     }
 }
 
-/// Returns whether a layer may set this extended attribute. Other `trusted.*` and `security.*` attributes control
-/// overlayfs and the host's security labels.
+/// Returns whether a layer may set this extended attribute. Other `trusted.*` and `security.*`
+/// attributes control overlayfs and the host's security labels.
 fn is_allowed_xattr(name: &[u8]) -> bool {
     let is_user_xattr = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
     (is_user_xattr || name == b"security.capability") && !name.contains(&0)

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use swarm_engine::{LogConfig, LogLimits};
 use swarm_spec::log_driver::{Config, Driver, LogDriverError};
 
-/// Default limits, which are those of Docker's `local` driver. The local log is also the delivery buffer.
+/// Default limits, which are those of Docker's `local` driver. The local log is also the delivery
+/// buffer.
 const DEFAULT_LIMITS: LogLimits = LogLimits { max_size: 20 << 20, max_files: 5 };
 /// Prefix of the default options that apply to every driver.
 const CACHE_PREFIX: &str = "cache-";

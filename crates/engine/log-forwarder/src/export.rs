@@ -13,8 +13,8 @@ use tokio::sync::Semaphore;
 use crate::error::DeliveryError;
 use crate::http::Endpoint;
 
-/// File that exists while the export is enabled, and contains its start time. The setting itself is not stored, because
-/// it contains credentials.
+/// File that exists while the export is enabled, and contains its start time. The setting itself is
+/// not stored, because it contains credentials.
 const START_FILE: &str = "export-start";
 /// Maximum number of batches that a node reads and sends concurrently.
 const MAX_CONCURRENT_BATCHES: usize = 8;
@@ -32,7 +32,8 @@ pub enum Export {
 pub struct Exporter {
     pub setting: LogExport,
     pub node_id: String,
-    /// Time at which this node enabled the export, in nanoseconds since the Unix epoch. Older lines are not sent.
+    /// Time at which this node enabled the export, in nanoseconds since the Unix epoch. Older lines
+    /// are not sent.
     pub start: u64,
     pub batches: Arc<Semaphore>,
     endpoint: Mutex<Option<Endpoint>>,

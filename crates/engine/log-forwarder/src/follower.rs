@@ -29,8 +29,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// Upper bound for configured delays.
 const MAX_DELAY: Duration = Duration::from_secs(300);
-/// The polling interval doubles between these limits while a log is idle. inotify is not used, because a user may have
-/// only 128 instances by default.
+/// The polling interval doubles between these limits while a log is idle. inotify is not used,
+/// because a user may have only 128 instances by default.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum time between checkpoints of a busy log, which bounds the duplicates after a crash.
@@ -99,7 +99,8 @@ impl Follower {
         }
     }
 
-    /// Runs until the container is removed and its log is delivered, which returns `true`, or until `stop` completes.
+    /// Runs until the container is removed and its log is delivered, which returns `true`, or until
+    /// `stop` completes.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> bool {
         let is_complete = tokio::select! {
             () = self.follow() => true,
@@ -206,7 +207,8 @@ impl Follower {
         let target = self.target.clone();
         let origin = self.source.origin();
 
-        // Reconnecting would send the socket buffers again, so a slow receiver would never get any further.
+        // Reconnecting would send the socket buffers again, so a slow receiver would never get any
+        // further.
         let may_block = self.delivery.timeout.is_none()
             && sink.as_ref().is_some_and(|sink| !sink.is_confirmed());
 
@@ -285,7 +287,8 @@ impl Follower {
         }
     }
 
-    /// Returns to the oldest line that the receiver may have missed, and waits before the next attempt.
+    /// Returns to the oldest line that the receiver may have missed, and waits before the next
+    /// attempt.
     async fn recover(&mut self, error: &DeliveryError, attempt_start: Instant) {
         let is_closed = matches!(error, DeliveryError::Closed);
         let window = if is_closed { CLOSE_WINDOW } else { FAILURE_WINDOW };

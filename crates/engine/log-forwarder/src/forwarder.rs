@@ -1,4 +1,5 @@
-//! Starts followers for the containers of a node, and implements the engine's interface to log drivers.
+//! Starts followers for the containers of a node, and implements the engine's interface to log
+//! drivers.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::error::Error;
@@ -78,7 +79,8 @@ struct Sources {
 }
 
 impl LogForwarder {
-    /// Resumes the logs of removed containers and installs the forwarder in `engine`. It stops when `cancel` is canceled.
+    /// Resumes the logs of removed containers and installs the forwarder in `engine`. It stops when
+    /// `cancel` is canceled.
     pub async fn open(
         config: ForwarderConfig,
         engine: &Engine,
@@ -103,7 +105,8 @@ impl LogForwarder {
         Ok(forwarder)
     }
 
-    /// Follows the engine's containers until canceled, then waits for the followers to store their positions.
+    /// Follows the engine's containers until canceled, then waits for the followers to store their
+    /// positions.
     pub async fn run(self: Arc<Self>, engine: Engine) -> Result<(), JoinError> {
         let mut events = engine.subscribe_events();
         let mut exports = self.shared.export.subscribe();
@@ -209,7 +212,8 @@ impl LogForwarder {
         }
     }
 
-    /// Starts to forward a container's log if it has a receiver, and updates the container's description.
+    /// Starts to forward a container's log if it has a receiver, and updates the container's
+    /// description.
     fn track(&self, container: &ContainerState) -> Option<Arc<Source>> {
         let spec = container.spec();
         let is_exported = !self.shared.export.borrow().matches(None);
@@ -250,7 +254,8 @@ impl LogForwarder {
         self.tasks.spawn_on(task, &self.runtime);
     }
 
-    /// Adds the log of a removed container to the retained logs, and drops the oldest ones beyond the limits.
+    /// Adds the log of a removed container to the retained logs, and drops the oldest ones beyond
+    /// the limits.
     fn limit_retained(&self, source: Arc<Source>) {
         let size = source.size();
         let mut sources = self.shared.sources.lock();
@@ -287,7 +292,8 @@ fn phase_after(event: &ContainerEvent) -> Option<LogPhase> {
 }
 
 impl Shared {
-    /// Forwards a log to its receivers, and deletes it after its container is removed and all of them have it.
+    /// Forwards a log to its receivers, and deletes it after its container is removed and all of
+    /// them have it.
     async fn forward(&self, source: &Arc<Source>) {
         if tokio::join!(self.follow_driver(source), self.follow_export(source)) != (true, true) {
             return;

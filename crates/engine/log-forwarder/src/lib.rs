@@ -1,7 +1,9 @@
-//! Log drivers: forwards container logs to syslog, journald, Fluentd, GELF, Loki and OTLP receivers.
+//! Log drivers: forwards container logs to syslog, journald, Fluentd, GELF, Loki and OTLP
+//! receivers.
 //!
-//! A container writes only to its local log. For each receiver, a follower reads that log from a stored position, so a
-//! slow or unavailable receiver never blocks the container, and memory use does not depend on the backlog.
+//! A container writes only to its local log. For each receiver, a follower reads that log from a
+//! stored position, so a slow or unavailable receiver never blocks the container, and memory use
+//! does not depend on the backlog.
 
 #![forbid(unsafe_code)]
 

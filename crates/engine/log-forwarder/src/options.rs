@@ -1,4 +1,5 @@
-//! Evaluates the log options that refer to a container: `tag`, `labels`, `env` and their `-regex` forms.
+//! Evaluates the log options that refer to a container: `tag`, `labels`, `env` and their `-regex`
+//! forms.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,11 @@ use swarm_template::{Budget, Cause, Environment, Template, Value, docker_functio
 
 /// Maximum size of a compiled regular expression in bytes.
 const MAX_REGEX_SIZE: usize = 1 << 20;
-/// Maximum product of the size of a compiled regular expression and the size of the names that it searches. The search
-/// time is proportional to it.
+/// Maximum product of the size of a compiled regular expression and the size of the names that it
+/// searches. The search time is proportional to it.
 const MAX_REGEX_WORK: usize = 1 << 31;
-/// Maximum size of a tag template and of its expansion in bytes. The tag is repeated in every message.
+/// Maximum size of a tag template and of its expansion in bytes. The tag is repeated in every
+/// message.
 const MAX_TAG_SIZE: usize = 1024;
 /// Number of bytes that a tag template may read, compare and print.
 const TAG_BUDGET: usize = 1 << 20;

@@ -97,7 +97,8 @@ impl TaskOrigin {
     }
 }
 
-/// Returns the receiver of a container's log driver, if it has one. The options were validated at creation.
+/// Returns the receiver of a container's log driver, if it has one. The options were validated at
+/// creation.
 pub fn destination(log: &LogConfig) -> Option<(Driver, Destination, Delivery)> {
     let driver = Driver::parse(&log.driver).ok()?;
     let config = Config::parse(driver, &log.options).ok()?;

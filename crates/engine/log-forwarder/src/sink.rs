@@ -88,7 +88,8 @@ impl Sink {
         Ok(Self { encoder, transport, opened_at: Instant::now(), is_confirmed: false })
     }
 
-    /// Sends `lines`. The sink is consumed unless this succeeds, because part of a message may have been written.
+    /// Sends `lines`. The sink is consumed unless this succeeds, because part of a message may have
+    /// been written.
     pub async fn send(mut self, lines: Vec<LogLine>) -> Result<Self, DeliveryError> {
         let encoded =
             spawn_blocking(move || self.encoder.encode(&lines).map(|payload| (self, payload)));

@@ -1,4 +1,5 @@
-//! The local log of a container, which is retained after the container's removal until it has been delivered.
+//! The local log of a container, which is retained after the container's removal until it has been
+//! delivered.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -105,7 +106,8 @@ impl Source {
         swarm_disk::remove_tree(&self.dir.lock())
     }
 
-    /// Loads the checkpoint of the follower `name`, or creates one that precedes all lines from `since` on.
+    /// Loads the checkpoint of the follower `name`, or creates one that precedes all lines from
+    /// `since` on.
     pub fn load_checkpoint(&self, name: &str, since: u64) -> Checkpoint {
         let dir = self.dir.lock();
         let data = fs::read(checkpoint_path(&dir, name)).unwrap_or_default();

@@ -6,7 +6,8 @@ use std::time::Duration;
 use swarm_engine::log::Position;
 use tokio::time::Instant;
 
-/// Period to send again after the receiver closed the connection. It had read everything except the data in transit.
+/// Period to send again after the receiver closed the connection. It had read everything except the
+/// data in transit.
 pub const CLOSE_WINDOW: Duration = Duration::from_secs(2);
 /// Period to send again after any other failure. The receiver may have stopped reading long before.
 pub const FAILURE_WINDOW: Duration = Duration::from_secs(60);

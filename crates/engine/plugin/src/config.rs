@@ -49,7 +49,8 @@ pub enum ConfigError {
     Mount(#[from] MountError),
 }
 
-/// Parses a config. Keys are case-insensitive. Fails if it requires a feature that is not supported.
+/// Parses a config. Keys are case-insensitive. Fails if it requires a feature that is not
+/// supported.
 pub fn parse(json: &[u8]) -> Result<PluginConfig> {
     if json.len() > MAX_SIZE {
         return Err(ConfigError::TooLarge.into());

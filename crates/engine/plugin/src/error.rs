@@ -51,7 +51,8 @@ pub enum PluginError {
 pub(crate) type Result<T, E = PluginError> = std::result::Result<T, E>;
 
 impl PluginError {
-    /// Returns a function that wraps an I/O error. `operation` is a verb phrase that follows "failed to".
+    /// Returns a function that wraps an I/O error. `operation` is a verb phrase that follows
+    /// "failed to".
     pub(crate) fn io(operation: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { operation: operation.into(), source }
     }

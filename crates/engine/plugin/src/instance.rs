@@ -1,4 +1,5 @@
-//! The running instance of a plugin: its container, its registration with the engine, and its restart loop.
+//! The running instance of a plugin: its container, its registration with the engine, and its
+//! restart loop.
 
 use std::io;
 use std::os::unix::fs::chown;
@@ -23,7 +24,8 @@ use crate::{propagated_mount, socket, spec};
 pub const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds of the interval between attempts to connect to a starting plugin.
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(2));
-/// Bounds of the delay before a restart. A plugin that ran for longer than the maximum restarts after the minimum.
+/// Bounds of the delay before a restart. A plugin that ran for longer than the maximum restarts
+/// after the minimum.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(250);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
 /// Number of output lines included in an error.
@@ -54,7 +56,8 @@ impl Instance {
         engine.plugins().register(&record.name, endpoint);
     }
 
-    /// Starts the plugin, waits until it responds and registers it. The caller must call [`Self::stop`] after a failure.
+    /// Starts the plugin, waits until it responds and registers it. The caller must call
+    /// [`Self::stop`] after a failure.
     pub async fn enable(&self, limit: Duration) -> Result<()> {
         let id = self.start().await?;
         let activate = async {
@@ -109,7 +112,8 @@ impl Instance {
         }
     }
 
-    /// Activates the plugin once it listens, and waits for it to exit. Returns a description of the exit.
+    /// Activates the plugin once it listens, and waits for it to exit. Returns a description of the
+    /// exit.
     async fn monitor(&self, id: &str) -> Result<String> {
         let plugin = &self.record.name;
         let activate = async {
@@ -130,7 +134,8 @@ impl Instance {
         Ok(format!("exited with code {}{}", status?.code, self.last_output(id).await))
     }
 
-    /// Unregisters the plugin, and removes its container, socket and mounts. Succeeds if it is not running.
+    /// Unregisters the plugin, and removes its container, socket and mounts. Succeeds if it is not
+    /// running.
     pub async fn stop(&self) -> Result<()> {
         self.engine.plugins().unregister(&self.record.name);
         self.remove_container().await?;
@@ -186,7 +191,8 @@ impl Instance {
         }
     }
 
-    /// Returns the last lines of the container's output as a suffix for a message, or an empty string.
+    /// Returns the last lines of the container's output as a suffix for a message, or an empty
+    /// string.
     async fn last_output(&self, id: &str) -> String {
         let options = LogOptions { tail: Some(OUTPUT_LINES as u64), ..LogOptions::default() };
         let Ok(lines) = self.engine.logs(id, options) else { return String::new() };
@@ -235,7 +241,8 @@ fn prepare_dirs(store: &Store, record: &Record) -> io::Result<()> {
     }
 
     let dir = store.propagated_dir(record);
-    // An existing directory is not modified, because the plugin may have mounted another filesystem on it.
+    // An existing directory is not modified, because the plugin may have mounted another filesystem
+    // on it.
     if !dir.exists() {
         std::fs::create_dir(&dir)?;
         chown(&dir, uid, gid)?;

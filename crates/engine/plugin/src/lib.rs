@@ -1,7 +1,8 @@
 //! Docker's managed (v2) volume plugins: installation, settings and supervision.
 //!
-//! An enabled plugin runs in a hidden container of the engine, and its socket is registered with the engine's plugin registry,
-//! which implements the volume plugin protocol. A plugin's config, files and socket directory are untrusted.
+//! An enabled plugin runs in a hidden container of the engine, and its socket is registered with
+//! the engine's plugin registry, which implements the volume plugin protocol. A plugin's config,
+//! files and socket directory are untrusted.
 #![forbid(unsafe_code)]
 
 mod config;

@@ -41,7 +41,8 @@ pub struct Plugins {
 #[derive(Clone)]
 struct Entry {
     record: Arc<Record>,
-    /// Serializes the operations on the plugin. An unresponsive plugin therefore does not block other plugins.
+    /// Serializes the operations on the plugin. An unresponsive plugin therefore does not block
+    /// other plugins.
     task: Arc<tokio::sync::Mutex<Option<BackgroundTask>>>,
 }
 
@@ -83,8 +84,8 @@ pub fn normalize_name(reference: &str) -> Result<String> {
 }
 
 impl Plugins {
-    /// Loads the plugins and registers those that are enabled. They are started in the background unless they are still
-    /// running, and keep running after `shutdown` is canceled.
+    /// Loads the plugins and registers those that are enabled. They are started in the background
+    /// unless they are still running, and keep running after `shutdown` is canceled.
     pub async fn open(
         engine: Engine,
         state_dir: &Path,
@@ -171,7 +172,8 @@ impl Plugins {
         futures::future::join_all(stops).await;
     }
 
-    /// Applies all `NAME[.FIELD]=VALUE` assignments, or none. Fails if they would change an enabled plugin.
+    /// Applies all `NAME[.FIELD]=VALUE` assignments, or none. Fails if they would change an enabled
+    /// plugin.
     pub async fn set(&self, name: &str, assignments: &[String]) -> Result<()> {
         let plugin = self.lock(name).await?;
         let mut record = Record::clone(&plugin.instance.record);
@@ -182,7 +184,8 @@ impl Plugins {
         self.save(record).await.map(drop)
     }
 
-    /// Removes a plugin. Fails if it is enabled or has volumes, unless `force` is set. Files in its propagated mount are kept.
+    /// Removes a plugin. Fails if it is enabled or has volumes, unless `force` is set. Files in its
+    /// propagated mount are kept.
     pub async fn remove(&self, name: &str, force: bool) -> Result<Plugin> {
         let mut plugin = self.lock(name).await?;
         let record = plugin.instance.record.clone();
@@ -251,7 +254,8 @@ impl Plugins {
         Ok(Locked { instance: self.instance(record), task })
     }
 
-    /// Writes a record and then adds it to the table. The caller must hold the plugin's lock, or `add_lock` for a new plugin.
+    /// Writes a record and then adds it to the table. The caller must hold the plugin's lock, or
+    /// `add_lock` for a new plugin.
     async fn save(&self, record: Record) -> Result<Arc<Record>> {
         let store = self.store.clone();
         let record =
@@ -269,7 +273,8 @@ impl Plugins {
         Instance { engine: self.engine.clone(), store: self.store.clone(), record }
     }
 
-    /// Supervises an enabled plugin, or removes what an interrupted operation left of a disabled plugin.
+    /// Supervises an enabled plugin, or removes what an interrupted operation left of a disabled
+    /// plugin.
     fn spawn_task(&self, instance: Instance) -> BackgroundTask {
         let cancel = self.shutdown.child_token();
         let handle = match instance.record.is_enabled {

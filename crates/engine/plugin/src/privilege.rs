@@ -47,8 +47,8 @@ pub fn required(config: &PluginConfig) -> Vec<PluginPrivilege> {
     privileges
 }
 
-/// Fails unless `granted` contains exactly the required privileges, in any order. The plugin may have been replaced in the
-/// registry since the user reviewed them.
+/// Fails unless `granted` contains exactly the required privileges, in any order. The plugin may
+/// have been replaced in the registry since the user reviewed them.
 pub fn verify(config: &PluginConfig, granted: &[PluginPrivilege]) -> Result<()> {
     let required = required(config);
     let required = grants(&required);

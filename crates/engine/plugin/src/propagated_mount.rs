@@ -1,5 +1,6 @@
-//! The host side of a plugin's propagated mount: a directory that is bind-mounted on itself with shared propagation, so
-//! that it does not depend on the propagation of the state directory. All functions block.
+//! The host side of a plugin's propagated mount: a directory that is bind-mounted on itself with
+//! shared propagation, so that it does not depend on the propagation of the state directory. All
+//! functions block.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,11 +12,13 @@ use rustix::io::Errno;
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 
 const DETACH: UnmountFlags = UnmountFlags::DETACH.union(UnmountFlags::NOFOLLOW);
-/// Maximum number of mounts that are detached from the directory itself. The plugin can stack mounts on it.
+/// Maximum number of mounts that are detached from the directory itself. The plugin can stack
+/// mounts on it.
 const MAX_STACKED_MOUNTS: usize = 1024;
 
-/// Prepares `dir` for a new plugin process. Mounts left by a process that crashed are kept, except for FUSE mounts,
-/// which lost their server and would prevent the plugin from mounting the volume again.
+/// Prepares `dir` for a new plugin process. Mounts left by a process that crashed are kept, except
+/// for FUSE mounts, which lost their server and would prevent the plugin from mounting the volume
+/// again.
 pub fn prepare(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     let dir = dir.canonicalize()?;
@@ -50,7 +53,8 @@ pub fn detach(dir: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("more than {MAX_STACKED_MOUNTS} mounts are stacked")))
 }
 
-/// Removes the detached directory `dir` if it contains only empty mount points. Never deletes a file.
+/// Removes the detached directory `dir` if it contains only empty mount points. Never deletes a
+/// file.
 pub fn remove_if_empty(dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

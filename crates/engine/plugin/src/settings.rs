@@ -89,7 +89,8 @@ fn check_value(name: &str, field: &'static str, value: &str) -> Result<(), Setti
     Ok(())
 }
 
-/// Removes the overrides that `config`, the config of another version of the plugin, does not allow.
+/// Removes the overrides that `config`, the config of another version of the plugin, does not
+/// allow.
 pub fn retain_settable(config: &PluginConfig, overrides: &mut Overrides) {
     let keys: Vec<String> = settable(config).iter().map(|(name, field)| key(name, field)).collect();
     overrides.retain(|key, _| keys.contains(key));

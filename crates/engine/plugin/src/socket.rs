@@ -1,8 +1,9 @@
 //! Access to a plugin's socket.
 //!
-//! The plugin controls its socket directory, and could replace the socket with a symlink to another socket on the host at
-//! any time. The daemon therefore connects only to a verified hard link outside that directory. The path of the link also has
-//! a fixed length, regardless of the socket's name.
+//! The plugin controls its socket directory, and could replace the socket with a symlink to another
+//! socket on the host at any time. The daemon therefore connects only to a verified hard link
+//! outside that directory. The path of the link also has a fixed length, regardless of the socket's
+//! name.
 
 use std::fs;
 use std::io::{self, ErrorKind};

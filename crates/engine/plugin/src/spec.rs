@@ -53,13 +53,14 @@ impl BindOptions {
     }
 }
 
-/// Returns the name of the plugin's container. The slash prevents conflicts with the names of other containers.
+/// Returns the name of the plugin's container. The slash prevents conflicts with the names of other
+/// containers.
 pub fn container_name(record: &Record) -> String {
     format!("plugin/{}", record.id)
 }
 
-/// Returns the spec and the root filesystem of the plugin's container. As in Docker, the plugin's changes to its root
-/// filesystem are permanent: its top layer is the container's writable layer.
+/// Returns the spec and the root filesystem of the plugin's container. As in Docker, the plugin's
+/// changes to its root filesystem are permanent: its top layer is the container's writable layer.
 pub fn container(record: &Record, store: &Store) -> Result<(ContainerSpec, Rootfs), MountError> {
     let config = &record.config;
     let settings = record.settings();

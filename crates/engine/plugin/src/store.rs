@@ -1,8 +1,9 @@
 //! The files of the installed plugins. All functions that access the disk block.
 //!
-//! In the state directory, `plugins/records` has one record per plugin, `plugins/content` their root filesystems, and
-//! `plugins/mounts` their propagated mounts. Writing or deleting a record is the commit point of every change. Only
-//! `content` is ever deleted recursively, so volume data is never deleted.
+//! In the state directory, `plugins/records` has one record per plugin, `plugins/content` their
+//! root filesystems, and `plugins/mounts` their propagated mounts. Writing or deleting a record is
+//! the commit point of every change. Only `content` is ever deleted recursively, so volume data is
+//! never deleted.
 
 use std::fs;
 use std::io;
@@ -63,7 +64,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates the directories, removes the content of interrupted operations, and returns the records.
+    /// Creates the directories, removes the content of interrupted operations, and returns the
+    /// records.
     pub fn open(state_dir: &Path, run_dir: &Path) -> Result<(Self, Vec<Record>)> {
         let store =
             Self { root: state_dir.join("plugins"), run_dir: run_dir.join("managed-plugins") };

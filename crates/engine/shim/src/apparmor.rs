@@ -1,4 +1,5 @@
-//! Applies AppArmor profiles to containers. The host administrator is responsible for loading the profiles.
+//! Applies AppArmor profiles to containers. The host administrator is responsible for loading the
+//! profiles.
 
 use std::fs;
 use std::io::{self, Write};

@@ -55,8 +55,8 @@ pub fn is_unified() -> bool {
     Path::new(ROOT).join("cgroup.controllers").exists()
 }
 
-/// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1, or in a systemd scope,
-/// which the shim prepares.
+/// Prepares the ancestors of a container's cgroup (see [`subtree`]). Has no effect on cgroup v1, or
+/// in a systemd scope, which the shim prepares.
 pub fn prepare_ancestors(cgroup: &str) -> Result<(), SubtreeError> {
     if Scope::of(cgroup).is_some() || !is_unified() {
         return Ok(());
@@ -158,7 +158,8 @@ fn directories_in(mounts: &[PathBuf], cgroup: &str) -> Vec<PathBuf> {
     mounts.iter().map(|mount| mount.join(relative)).filter(|dir| dir.is_dir()).collect()
 }
 
-/// Returns the mount points of all hierarchies. The mount table is not read, because it grows with the number of containers.
+/// Returns the mount points of all hierarchies. The mount table is not read, because it grows with
+/// the number of containers.
 fn mount_points() -> Vec<PathBuf> {
     if is_unified() {
         return vec![PathBuf::from(ROOT)];
@@ -171,9 +172,9 @@ fn mount_points() -> Vec<PathBuf> {
     points
 }
 
-/// Moves the calling process, which must be single-threaded, into the container's cgroups. On cgroup v2, a cgroup with
-/// child cgroups cannot contain processes. If the container has created some, the caller joins the cgroup of the
-/// container's main process, `init_pid`, instead.
+/// Moves the calling process, which must be single-threaded, into the container's cgroups. On
+/// cgroup v2, a cgroup with child cgroups cannot contain processes. If the container has created
+/// some, the caller joins the cgroup of the container's main process, `init_pid`, instead.
 pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
     for directory in directories(cgroup) {
         // Moving the calling thread is immediate, whereas moving a process takes about 10 ms.
@@ -228,7 +229,8 @@ pub fn kill(cgroup: &str) {
 
 /// Kills the processes in a cgroup and its descendants.
 fn kill_tree(directory: &Path) {
-    // `cgroup.kill` (cgroup v2, Linux 5.14) kills all processes atomically, so none can escape by forking.
+    // `cgroup.kill` (cgroup v2, Linux 5.14) kills all processes atomically, so none can escape by
+    // forking.
     let kill_file = directory.join("cgroup.kill");
     if kill_file.exists() && fs::write(kill_file, "1").is_ok() {
         return;

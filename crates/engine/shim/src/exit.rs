@@ -15,10 +15,12 @@ pub struct ExitStatus {
     pub oom_kills: u64,
     /// Exit time in nanoseconds since the Unix epoch.
     pub finished_at: u64,
-    /// Reason that the engine terminated the container or could not observe its exit, such as a reboot.
+    /// Reason that the engine terminated the container or could not observe its exit, such as a
+    /// reboot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have stopped the container.
+    /// Whether the node rebooted before the engine observed the exit. If so, the shutdown may have
+    /// stopped the container.
     #[serde(skip)]
     pub node_restarted: bool,
 }

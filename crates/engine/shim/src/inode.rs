@@ -1,7 +1,8 @@
 //! Race-free access to files that a container controls.
 //!
-//! A container can replace a file between two lookups of its path, for example with a device node. An [`Inode`] is looked up
-//! once, with `O_PATH`, which does not open the file. Its type and its content then always belong to the same file.
+//! A container can replace a file between two lookups of its path, for example with a device node.
+//! An [`Inode`] is looked up once, with `O_PATH`, which does not open the file. Its type and its
+//! content then always belong to the same file.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
@@ -14,7 +15,8 @@ use std::rc::Rc;
 use rustix::fs::{CWD, Dir, Mode, OFlags, openat, readlinkat};
 
 const LOOKUP_FLAGS: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
-/// `NONBLOCK` prevents `open` from blocking if the container holds a file lease (`F_SETLEASE`) on the file.
+/// `NONBLOCK` prevents `open` from blocking if the container holds a file lease (`F_SETLEASE`) on
+/// the file.
 const READ_FLAGS: OFlags =
     OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
@@ -77,9 +79,9 @@ impl Inode {
         Ok(OsString::from_vec(target.into_bytes()).into())
     }
 
-    /// Walks the tree depth first, calling `visit` for each file. Descends into a directory only if `visit` returns
-    /// `true`. `name` is the path reported for this file. Symlinks are not followed, and entries deleted during the walk
-    /// are skipped.
+    /// Walks the tree depth first, calling `visit` for each file. Descends into a directory only if
+    /// `visit` returns `true`. `name` is the path reported for this file. Symlinks are not
+    /// followed, and entries deleted during the walk are skipped.
     pub fn walk(
         self,
         name: PathBuf,
@@ -139,7 +141,8 @@ impl AsFd for Inode {
     }
 }
 
-/// Returns the path in `/proc` that refers to an open file, for system calls that accept no file descriptor.
+/// Returns the path in `/proc` that refers to an open file, for system calls that accept no file
+/// descriptor.
 pub fn descriptor_path(file: &impl AsFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_fd().as_raw_fd()).into()
 }

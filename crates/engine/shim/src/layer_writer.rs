@@ -1,5 +1,5 @@
-//! Tar writer that preserves all file metadata an image can store: ownership, hard links, devices, FIFOs and the
-//! permitted extended attributes.
+//! Tar writer that preserves all file metadata an image can store: ownership, hard links, devices,
+//! FIFOs and the permitted extended attributes.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -21,7 +21,8 @@ const MAX_XATTR_SIZE: usize = 64 << 10;
 const OPAQUE_WHITEOUT: &str = ".wh..wh..opq";
 /// Extended attribute that marks an opaque directory in overlayfs.
 const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
-/// Extended attributes with which overlayfs references files in other layers. An archive cannot represent these references.
+/// Extended attributes with which overlayfs references files in other layers. An archive cannot
+/// represent these references.
 const REFERENCE_XATTRS: [&str; 2] = ["trusted.overlay.redirect", "trusted.overlay.metacopy"];
 const CAPABILITY_XATTR: &str = "security.capability";
 /// ID that the kernel reports for IDs that are not mapped in the container.
@@ -184,8 +185,9 @@ fn read_xattrs(file: &File) -> io::Result<Vec<(String, Vec<u8>)>> {
     Ok(xattrs)
 }
 
-/// Converts version 3 file capabilities to version 2. Version 3 includes a root user ID and applies only in the user
-/// namespace that set it (capabilities(7)), whereas version 2 applies in every container.
+/// Converts version 3 file capabilities to version 2. Version 3 includes a root user ID and applies
+/// only in the user namespace that set it (capabilities(7)), whereas version 2 applies in every
+/// container.
 fn strip_root_id(mut value: Vec<u8>) -> Vec<u8> {
     const VERSION_OFFSET: usize = 3;
     const VERSION_2_SIZE: usize = 20;

@@ -1,7 +1,8 @@
 //! Container log storage: a directory of segment files that contain JSON lines in Docker's format.
 //!
-//! Only the shim writes to the log ([`writer`]). A segment is named after the number of its first record, so readers
-//! ([`Cursor`]) handle rotation without gaps and know how many records it has deleted.
+//! Only the shim writes to the log ([`writer`]). A segment is named after the number of its first
+//! record, so readers ([`Cursor`]) handle rotation without gaps and know how many records it has
+//! deleted.
 
 mod cursor;
 mod json;
@@ -32,7 +33,8 @@ pub struct LogConfig {
     /// Name of the driver. If empty, the default is applied at creation.
     pub driver: String,
     pub options: BTreeMap<String, String>,
-    /// The labels and environment variables that the options select, and the tag. Set by the engine.
+    /// The labels and environment variables that the options select, and the tag. Set by the
+    /// engine.
     pub attributes: BTreeMap<String, String>,
 }
 

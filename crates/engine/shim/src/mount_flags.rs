@@ -1,4 +1,5 @@
-//! Filesystem-independent options of mount(8), for tmpfs mounts and the volumes of the local driver.
+//! Filesystem-independent options of mount(8), for tmpfs mounts and the volumes of the local
+//! driver.
 
 use nix::mount::MsFlags;
 

@@ -1,8 +1,8 @@
 //! Detached mount clones, created with open_tree(2).
 //!
-//! Since Linux 5.12, attributes are set before a clone is attached. On older kernels they are set afterwards, which is
-//! safe because no other process is in the shim's mount namespace. Operations that older kernels do not support return
-//! an error.
+//! Since Linux 5.12, attributes are set before a clone is attached. On older kernels they are set
+//! afterwards, which is safe because no other process is in the shim's mount namespace. Operations
+//! that older kernels do not support return an error.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -17,7 +17,8 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use crate::error::{Context, OperationError};
 use crate::inode::descriptor_path;
 
-/// Flags that a remount clears unless they are specified again. statvfs(3) and mount(2) use the same values for them.
+/// Flags that a remount clears unless they are specified again. statvfs(3) and mount(2) use the
+/// same values for them.
 const PRESERVED_FLAGS: StatVfsMountFlags = StatVfsMountFlags::RDONLY
     .union(StatVfsMountFlags::NOSUID)
     .union(StatVfsMountFlags::NODEV)
@@ -31,7 +32,8 @@ pub struct DetachedMount {
     needs_remount: bool,
 }
 
-/// Clones of host mounts that remain in the host's peer group, so that submounts propagate in both directions.
+/// Clones of host mounts that remain in the host's peer group, so that submounts propagate in both
+/// directions.
 #[derive(Default)]
 pub struct SharedMounts(Vec<(PathBuf, OwnedFd)>);
 
@@ -57,7 +59,8 @@ impl SharedMounts {
     }
 }
 
-/// The root directory in the host's mount namespace, including later mounts. Must never be passed to a container process.
+/// The root directory in the host's mount namespace, including later mounts. Must never be passed
+/// to a container process.
 pub struct HostRoot(OwnedFd);
 
 impl HostRoot {
@@ -184,8 +187,8 @@ fn set_attributes(root: &OwnedFd, attributes: Attributes) -> nix::Result<()> {
         userns_fd: user_namespace.and_then(|fd| u64::try_from(fd).ok()).unwrap_or(0),
     };
 
-    // SAFETY: the path is a NUL-terminated constant. The kernel reads at most the specified size of `attr`, and only
-    // during the call.
+    // SAFETY: the path is a NUL-terminated constant. The kernel reads at most the specified size of
+    // `attr`, and only during the call.
     let result = unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,

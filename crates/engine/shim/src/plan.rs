@@ -31,7 +31,8 @@ pub struct Plan {
     pub cgroup: String,
     pub args: Vec<String>,
     pub env: Vec<String>,
-    /// Environment variables that apply only until the container next stops. Entries in `env` take precedence.
+    /// Environment variables that apply only until the container next stops. Entries in `env` take
+    /// precedence.
     pub run_env: Vec<String>,
     pub workdir: String,
     pub user: String,
@@ -70,7 +71,8 @@ pub struct Plan {
     /// AppArmor profile name.
     pub apparmor: Option<String>,
     pub devices: Devices,
-    /// Whether system paths are unconfined: if set, `/sys` is writable and no path is restricted by default.
+    /// Whether system paths are unconfined: if set, `/sys` is writable and no path is restricted by
+    /// default.
     pub system_paths: bool,
     #[serde(default)]
     pub restricted_paths: RestrictedPaths,
@@ -109,7 +111,8 @@ pub struct Hook {
     pub timeout: Option<u32>,
 }
 
-/// Standard stream configuration of the main process. Passed to the shim separately because the shim does not retain the plan.
+/// Standard stream configuration of the main process. Passed to the shim separately because the
+/// shim does not retain the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StandardStreams {
     /// Pipes for stdout and stderr. Reads from stdin return EOF.
@@ -171,7 +174,8 @@ impl Plan {
         })
     }
 
-    /// Returns the host ID for a container ID. The result is the invalid ID `u32::MAX` if `id` is not mapped.
+    /// Returns the host ID for a container ID. The result is the invalid ID `u32::MAX` if `id` is
+    /// not mapped.
     pub fn to_host_id(&self, kind: IdKind, id: u32) -> u32 {
         self.id_map.as_ref().map_or(id, |map| map.to_host(kind, id).unwrap_or(u32::MAX))
     }
@@ -241,7 +245,8 @@ pub enum PlanMount {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BindOptions {
-    /// Path to mount, which must resolve beneath the source. If empty, the source itself is mounted.
+    /// Path to mount, which must resolve beneath the source. If empty, the source itself is
+    /// mounted.
     pub subpath: PathBuf,
     /// Whether a missing source is created as a directory.
     pub create_source: bool,
@@ -298,7 +303,8 @@ impl PlanMount {
     }
 }
 
-/// Marker sent on the shim's stdin instead of EOF to cancel creation when the container's prerequisites cannot be set up.
+/// Marker sent on the shim's stdin instead of EOF to cancel creation when the container's
+/// prerequisites cannot be set up.
 pub const CANCEL_MARKER: &[u8] = b"canceled\n";
 
 /// Header that precedes the `len` bytes of a secret or config on the shim's stdin.
@@ -320,8 +326,8 @@ pub enum SetupReport {
     Created {
         pid: i32,
     },
-    /// Setup failed. `code` is 126 or 127 if the command cannot be executed, [`USERNS_ERROR_CODE`] for user namespace
-    /// errors, and 0 otherwise.
+    /// Setup failed. `code` is 126 or 127 if the command cannot be executed, [`USERNS_ERROR_CODE`]
+    /// for user namespace errors, and 0 otherwise.
     Failed {
         message: String,
         code: i32,
@@ -332,7 +338,8 @@ pub enum SetupReport {
 pub mod file {
     /// Shim socket, in the run directory.
     pub const SOCKET: &str = "shim.sock";
-    /// Start time of the container, in the run directory. Exists only after the container has started.
+    /// Start time of the container, in the run directory. Exists only after the container has
+    /// started.
     pub const STARTED: &str = "started";
     /// PID of the main process, in the run directory.
     pub const PID: &str = "pid";
@@ -342,7 +349,8 @@ pub mod file {
     pub const EXIT: &str = "exit.json";
     /// Engine's container record, in the persistent directory.
     pub const RECORD: &str = "record.json";
-    /// Names of the anonymous volumes created along with the container, in the persistent directory.
+    /// Names of the anonymous volumes created along with the container, in the persistent
+    /// directory.
     pub const VOLUMES: &str = "volumes";
     /// Log segments, in the persistent directory.
     pub const LOG: &str = "log";

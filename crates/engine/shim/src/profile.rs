@@ -67,7 +67,8 @@ pub const ALL_CAPABILITIES: &[&str] = &[
     "CAP_CHECKPOINT_RESTORE",
 ];
 
-/// Default limit on processes and threads. Well above typical server usage and well below node capacity.
+/// Default limit on processes and threads. Well above typical server usage and well below node
+/// capacity.
 pub const DEFAULT_PIDS_LIMIT: i64 = 4096;
 
 /// Default size of `/dev/shm` in bytes.
@@ -85,8 +86,8 @@ pub struct UnknownCapability {
     name: String,
 }
 
-/// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL` selects every
-/// capability. Fails if a name is unknown.
+/// Applies `add` and `drop` to the default capabilities. The `CAP_` prefix is optional, and `ALL`
+/// selects every capability. Fails if a name is unknown.
 pub fn resolve_capabilities(
     add: &[String],
     drop: &[String],
@@ -111,8 +112,8 @@ pub fn resolve_capabilities(
     Ok(granted)
 }
 
-/// Returns the capabilities available to privileged containers and execs. Limited to this process's permitted set, which
-/// may be incomplete if the host is itself a container.
+/// Returns the capabilities available to privileged containers and execs. Limited to this process's
+/// permitted set, which may be incomplete if the host is itself a container.
 pub fn available_capabilities() -> Vec<String> {
     let permitted = permitted_mask();
 

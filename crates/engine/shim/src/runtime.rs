@@ -1,8 +1,9 @@
-//! Per-container shim process. The shim writes the container's output to its log, reaps its processes, reports its exit
-//! status and serves requests on a socket. It outlives the daemon that started it.
+//! Per-container shim process. The shim writes the container's output to its log, reaps its
+//! processes, reports its exit status and serves requests on a socket. It outlives the daemon that
+//! started it.
 //!
-//! The shim is single-threaded and keeps its memory footprint minimal. Memory-intensive work (mounts, JSON, image files)
-//! runs in short-lived forked children.
+//! The shim is single-threaded and keeps its memory footprint minimal. Memory-intensive work
+//! (mounts, JSON, image files) runs in short-lived forked children.
 //!
 //! - `setup` creates the container: root filesystem, mounts, users and cgroup.
 //! - `process` prepares the main process to execute its command; `exec` runs additional commands.
@@ -139,7 +140,8 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
     let cgroup = planned_cgroup(arguments)?;
     crate::cgroup::enter_scope(&cgroup)?;
 
-    // Open these before unsharing so that they refer to the host's mounts rather than this process's copies.
+    // Open these before unsharing so that they refer to the host's mounts rather than this
+    // process's copies.
     let shared = SharedMounts::open(&arguments.shared_mounts)?;
     let host = HostRoot::open()?;
     unshare_mounts()?;
@@ -202,7 +204,8 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
     Ok(serve::run(container, listener, streams, log, notifier)?)
 }
 
-/// Reads only the cgroup from the plan, because the shim would retain the memory that the whole plan requires.
+/// Reads only the cgroup from the plan, because the shim would retain the memory that the whole
+/// plan requires.
 fn planned_cgroup(arguments: &Arguments) -> Result<String, OperationError> {
     #[derive(serde::Deserialize)]
     struct Location {
@@ -225,8 +228,8 @@ fn open_log(arguments: &Arguments) -> Writer {
     Writer::new(dir, arguments.max_log_size, arguments.max_log_files, settings)
 }
 
-/// Detaches from the daemon's session, descriptors and signals, and becomes the subreaper for the container's orphaned
-/// processes.
+/// Detaches from the daemon's session, descriptors and signals, and becomes the subreaper for the
+/// container's orphaned processes.
 fn detach() -> Result<(), OperationError> {
     // SAFETY: this process does not use any of the closed descriptors.
     unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
@@ -234,8 +237,8 @@ fn detach() -> Result<(), OperationError> {
     // Fails only if this process is already a session leader.
     let _ = nix::unistd::setsid();
 
-    // The daemon's session keyring may contain host keys, so join a new one. Failure is harmless: it only occurs on
-    // kernels without keyring support.
+    // The daemon's session keyring may contain host keys, so join a new one. Failure is harmless:
+    // it only occurs on kernels without keyring support.
     // SAFETY: the call takes only integers and a null keyring name.
     unsafe { libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0) };
 
@@ -251,7 +254,8 @@ fn detach() -> Result<(), OperationError> {
 fn unshare_mounts() -> Result<(), OperationError> {
     nix::sched::unshare(CloneFlags::CLONE_NEWNS).context("failed to unshare mount namespace")?;
 
-    // Use slave propagation: new mounts must not appear on the host, but host unmounts must propagate here.
+    // Use slave propagation: new mounts must not appear on the host, but host unmounts must
+    // propagate here.
     nix::mount::mount(
         None::<&str>,
         "/",
@@ -280,8 +284,8 @@ fn blocked_signals() -> SigSet {
     set
 }
 
-/// Waits for the setup child and reads its report. Does not wait for EOF, because the container's main process may still
-/// hold the write end.
+/// Waits for the setup child and reads its report. Does not wait for EOF, because the container's
+/// main process may still hold the write end.
 fn wait_for_setup(result_pipe: OwnedFd, child: Pid) -> SetupReport {
     let status = nix::sys::wait::waitpid(child, None);
     serde_json::from_str(&read_available(result_pipe)).unwrap_or_else(|_| {
@@ -305,7 +309,8 @@ fn close_stdio() -> Result<(), OperationError> {
         .context("failed to open /dev/null")?;
 
     for target in 0..=2 {
-        // SAFETY: both descriptors are open, and the standard descriptors are not owned by any Rust value.
+        // SAFETY: both descriptors are open, and the standard descriptors are not owned by any Rust
+        // value.
         if unsafe { libc::dup2(null.as_raw_fd(), target) } < 0 {
             return Err(OperationError::new("dup2", std::io::Error::last_os_error()));
         }
@@ -313,8 +318,8 @@ fn close_stdio() -> Result<(), OperationError> {
     Ok(())
 }
 
-/// Releases code pages that were only needed for setup or exec. They are reloaded from the page cache on demand.
-/// Mappings after the code segment contain relocated data and must be retained.
+/// Releases code pages that were only needed for setup or exec. They are reloaded from the page
+/// cache on demand. Mappings after the code segment contain relocated data and must be retained.
 fn release_code_pages() {
     let Ok(exe) = std::env::current_exe() else { return };
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
@@ -326,8 +331,8 @@ fn release_code_pages() {
         }
         let Some((start, end)) = mapping_range(line) else { return };
 
-        // SAFETY: read-only private file mappings up to the code segment are unmodified, so dropped pages are reloaded
-        // intact on the next access.
+        // SAFETY: read-only private file mappings up to the code segment are unmodified, so dropped
+        // pages are reloaded intact on the next access.
         unsafe { libc::madvise(start as *mut libc::c_void, end - start, libc::MADV_DONTNEED) };
         if is_code {
             return;
@@ -341,7 +346,8 @@ fn mapping_range(line: &str) -> Option<(usize, usize)> {
     Some((usize::from_str_radix(start, 16).ok()?, usize::from_str_radix(end, 16).ok()?))
 }
 
-/// Creates a failure with code 0, which indicates a runtime error rather than a command that cannot be executed.
+/// Creates a failure with code 0, which indicates a runtime error rather than a command that cannot
+/// be executed.
 fn failure(error: impl Display) -> Failure {
     Failure { message: error.to_string(), code: 0 }
 }

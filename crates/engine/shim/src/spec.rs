@@ -59,8 +59,9 @@ pub struct DeviceRule {
     pub access: String,
 }
 
-/// Environment variables (`NAME=value`) for the main process and for commands in the container. They are sent to the shim
-/// with the secret files, and are never part of the plan, the record or the runtime configuration.
+/// Environment variables (`NAME=value`) for the main process and for commands in the container.
+/// They are sent to the shim with the secret files, and are never part of the plan, the record or
+/// the runtime configuration.
 #[derive(Clone, Default)]
 pub struct SecretEnv(pub Zeroizing<Vec<String>>);
 
@@ -144,7 +145,8 @@ impl Propagation {
         matches!(self, Self::Shared | Self::Rshared)
     }
 
-    /// Returns whether mounts created on the host propagate to the container, but not in the other direction.
+    /// Returns whether mounts created on the host propagate to the container, but not in the other
+    /// direction.
     pub fn is_slave(self) -> bool {
         matches!(self, Self::Slave | Self::Rslave)
     }

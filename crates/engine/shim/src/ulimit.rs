@@ -25,9 +25,9 @@ pub enum UlimitError {
     System { name: String, source: Errno },
 }
 
-/// Raises the open file limit of this process to the hard limit and returns it. Shells and service managers set a low
-/// limit that a few hundred connections exhaust. Containers keep the daemon's initial limit, which is `LimitNOFILE` in
-/// its systemd unit.
+/// Raises the open file limit of this process to the hard limit and returns it. Shells and service
+/// managers set a low limit that a few hundred connections exhaust. Containers keep the daemon's
+/// initial limit, which is `LimitNOFILE` in its systemd unit.
 pub fn raise_nofile_limit() -> std::io::Result<u64> {
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     INITIAL_NOFILE.get_or_init(|| (soft, hard));
@@ -35,7 +35,8 @@ pub fn raise_nofile_limit() -> std::io::Result<u64> {
     Ok(hard)
 }
 
-/// Returns the requested limits and the `defaults` for other resources, with `nofile` defaulting to the daemon's initial limit.
+/// Returns the requested limits and the `defaults` for other resources, with `nofile` defaulting to
+/// the daemon's initial limit.
 pub fn container_limits(requested: &[Ulimit], defaults: &[Ulimit]) -> Vec<Ulimit> {
     let mut limits = requested.to_vec();
     // If several defaults have the same name, the last one applies.

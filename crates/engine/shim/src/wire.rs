@@ -1,7 +1,7 @@
 //! Protocol between the engine (`engine::client`) and a shim (`shim::serve`).
 //!
-//! The client sends one request as a line of JSON. The shim responds with frames, which consist of a kind (1 byte), a
-//! length (4 bytes, little endian) and a payload.
+//! The client sends one request as a line of JSON. The shim responds with frames, which consist of
+//! a kind (1 byte), a length (4 bytes, little endian) and a payload.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +20,8 @@ pub enum Request {
     Start,
     /// Sends a signal to the main process. The response is `Ok`.
     Kill { signal: i32 },
-    /// Kills the container unless the lease is renewed within `within` milliseconds. The response is `Ok`.
+    /// Kills the container unless the lease is renewed within `within` milliseconds. The response
+    /// is `Ok`.
     Lease { within: u64 },
     /// Queries the container state. The response is `State`.
     State,
@@ -28,45 +29,49 @@ pub enum Request {
     Wait,
     /// Resolves a user in the container's account files. The response is `Ok` or `Error`.
     CheckUser(String),
-    /// Runs a command. The response is `Ok` once it has started, a series of `Output` frames, and `Exit`. The command is
-    /// killed if the connection closes.
+    /// Runs a command. The response is `Ok` once it has started, a series of `Output` frames, and
+    /// `Exit`. The command is killed if the connection closes.
     Exec(Command),
-    /// Runs a command with dedicated streams. The shim sends `Ok` once the command has started, along with the stream
-    /// descriptors: either the terminal, or pipes for stdout, stderr and (if requested) stdin. The final frame is
-    /// `Exit`.
+    /// Runs a command with dedicated streams. The shim sends `Ok` once the command has started,
+    /// along with the stream descriptors: either the terminal, or pipes for stdout, stderr and (if
+    /// requested) stdin. The final frame is `Exit`.
     ///
-    /// If the connection closes early, the command receives a hangup, as from a closed terminal. If the client sends one
-    /// more byte, the shim discards further output and the command outlives the connection.
+    /// If the connection closes early, the command receives a hangup, as from a closed terminal. If
+    /// the client sends one more byte, the shim discards further output and the command outlives
+    /// the connection.
     Open { command: Command, streams: StreamOptions },
-    /// Streams the container's subsequent output. The first frame is `Ok`, along with the container's stdin descriptor
-    /// (a pipe or the terminal) if stdin is open. `Output` and `Stderr` frames follow, and finally `Exit`.
+    /// Streams the container's subsequent output. The first frame is `Ok`, along with the
+    /// container's stdin descriptor (a pipe or the terminal) if stdin is open. `Output` and
+    /// `Stderr` frames follow, and finally `Exit`.
     Attach,
-    /// Closes the container's stdin. The container reads EOF once all other copies of the descriptor are closed. The
-    /// response is `Ok`.
+    /// Closes the container's stdin. The container reads EOF once all other copies of the
+    /// descriptor are closed. The response is `Ok`.
     CloseInput,
     /// Resizes the container's terminal, if it has one. The response is `Ok`.
     Resize(TerminalSize),
-    /// Runs a file operation as a process in the container. Its input and output pipes are passed as for `Open`.
+    /// Runs a file operation as a process in the container. Its input and output pipes are passed
+    /// as for `Open`.
     Files(FileAction),
-    /// Runs a hook unless one with this name has already been started, and waits for it regardless. The hook outlives the
-    /// connection. The response is an `Output` frame with a [`HookOutcome`] as JSON, which the shim also writes to the file
-    /// `name` in the run directory.
+    /// Runs a hook unless one with this name has already been started, and waits for it regardless.
+    /// The hook outlives the connection. The response is an `Output` frame with a [`HookOutcome`]
+    /// as JSON, which the shim also writes to the file `name` in the run directory.
     Hook { name: String, hook: LifecycleHook },
 }
 
-/// A file operation that the shim binary runs in a container, so that images need no tools for it. Archives use the
-/// tar(5) format. Paths are relative to the container's root.
+/// A file operation that the shim binary runs in a container, so that images need no tools for it.
+/// Archives use the tar(5) format. Paths are relative to the container's root.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileAction {
     /// Writes a [`FileInfo`] as JSON.
     Describe { path: PathBuf },
-    /// Writes an archive of a file or directory. Entries are prefixed with `name`; if `name` is empty, the archive
-    /// contains only the directory's contents.
+    /// Writes an archive of a file or directory. Entries are prefixed with `name`; if `name` is
+    /// empty, the archive contains only the directory's contents.
     Pack { path: PathBuf, name: String },
-    /// Writes an archive of the container's root filesystem. Includes files shadowed by volume mounts, but not the volumes'
-    /// contents.
+    /// Writes an archive of the container's root filesystem. Includes files shadowed by volume
+    /// mounts, but not the volumes' contents.
     Export,
-    /// Extracts an archive into a directory. Files are owned by the container's root user unless `keep_owners` is set.
+    /// Extracts an archive into a directory. Files are owned by the container's root user unless
+    /// `keep_owners` is set.
     Unpack {
         dir: PathBuf,
         keep_owners: bool,
@@ -162,7 +167,8 @@ pub struct StreamOptions {
     pub terminal: Option<TerminalSize>,
     /// Whether the caller writes to a stdin pipe. Otherwise the command reads EOF.
     pub stdin: bool,
-    /// Whether output is discarded. If set, the response contains no descriptor other than the terminal.
+    /// Whether output is discarded. If set, the response contains no descriptor other than the
+    /// terminal.
     pub detached: bool,
 }
 
@@ -232,6 +238,7 @@ pub fn encode_frame(kind: FrameKind, payload: &[u8]) -> Vec<u8> {
 
 /// Encodes a frame with a JSON payload.
 pub fn encode_json_frame<T: Serialize>(kind: FrameKind, value: &T) -> Vec<u8> {
-    // Serializing structs of strings and numbers cannot fail. If it did, the reader would reject the empty payload.
+    // Serializing structs of strings and numbers cannot fail. If it did, the reader would reject
+    // the empty payload.
     encode_frame(kind, &serde_json::to_vec(value).unwrap_or_default())
 }

@@ -1,5 +1,5 @@
-//! CDI spec format and the container edits derived from it. Unsupported fields that would affect the container are
-//! rejected with an error that names the field.
+//! CDI spec format and the container edits derived from it. Unsupported fields that would affect
+//! the container are rejected with an error that names the field.
 
 use std::path::PathBuf;
 
@@ -10,8 +10,8 @@ use super::SpecError;
 use crate::plan::{Devices, Hook, Plan, PlanMount};
 use crate::spec::{Device, DeviceFile, Propagation};
 
-/// Supported hook stages. The engine runs hooks only while it sets up a container, so `poststart` and `poststop` are not
-/// supported.
+/// Supported hook stages. The engine runs hooks only while it sets up a container, so `poststart`
+/// and `poststop` are not supported.
 const SUPPORTED_HOOKS: [&str; 4] =
     ["prestart", "createRuntime", "createContainer", "startContainer"];
 
@@ -172,7 +172,8 @@ impl Edits {
         Ok(())
     }
 
-    /// Applies the edits to `plan`, replacing variables, devices and mounts with the same name or target.
+    /// Applies the edits to `plan`, replacing variables, devices and mounts with the same name or
+    /// target.
     pub fn apply(&self, plan: &mut Plan) {
         for entry in &self.env {
             plan.env.retain(|old| variable_name(old) != variable_name(entry));

@@ -1,5 +1,5 @@
-//! Parses a YAML document into a JSON value. Aliases are rejected because CDI specs do not use them and they allow a
-//! small file to expand enormously.
+//! Parses a YAML document into a JSON value. Aliases are rejected because CDI specs do not use them
+//! and they allow a small file to expand enormously.
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError};
 use serde_json::{Map, Value};

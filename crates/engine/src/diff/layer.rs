@@ -14,8 +14,9 @@ use crate::plan::Plan;
 /// Prefix of reserved whiteout names.
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 
-/// Writes the layer archive. Paths in `excluded` are omitted unless they contain other changes. Modification times are
-/// clamped to `max_mtime`, in seconds since the Unix epoch. Performs blocking I/O.
+/// Writes the layer archive. Paths in `excluded` are omitted unless they contain other changes.
+/// Modification times are clamped to `max_mtime`, in seconds since the Unix epoch. Performs
+/// blocking I/O.
 pub fn write(
     plan: &Plan,
     output: impl Write,

@@ -1,5 +1,5 @@
-//! Host-side access to a container's overlayfs upper directory. The container can modify the directory concurrently, so
-//! symlinks are never followed: they could point to host files.
+//! Host-side access to a container's overlayfs upper directory. The container can modify the
+//! directory concurrently, so symlinks are never followed: they could point to host files.
 
 use std::fs::{self, ReadDir};
 use std::io::{self, ErrorKind};
@@ -45,7 +45,8 @@ impl UpperDir {
     }
 }
 
-/// Returns whether `error` indicates that the container removed or replaced the file after it was listed.
+/// Returns whether `error` indicates that the container removed or replaced the file after it was
+/// listed.
 pub fn is_stale_entry(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         || error.raw_os_error() == Some(libc::ELOOP)

@@ -1,4 +1,5 @@
-//! Applies the node's trust policy to standalone containers. The managers admit the images of tasks.
+//! Applies the node's trust policy to standalone containers. The managers admit the images of
+//! tasks.
 
 use swarm_image::{AdmissionOptions, Image, PolicyViolation};
 
@@ -32,7 +33,8 @@ impl Engine {
         self.images().enforce(enforced).map(drop).map_err(EngineError::Image)
     }
 
-    /// Returns the names of the images of a standalone container that violate the policy, including mounted images.
+    /// Returns the names of the images of a standalone container that violate the policy, including
+    /// mounted images.
     pub async fn find_violations(
         &self,
         container: &ContainerState,

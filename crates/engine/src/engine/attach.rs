@@ -1,7 +1,7 @@
 //! Attaches clients to the standard streams of a container's main process.
 //!
-//! A client receives all output from the time it attaches, or from the container's next start. Unread output is spooled,
-//! so a slow client neither blocks the container nor loses data.
+//! A client receives all output from the time it attaches, or from the container's next start.
+//! Unread output is spooled, so a slow client neither blocks the container nor loses data.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -94,7 +94,8 @@ impl Engine {
 }
 
 impl Attachment {
-    /// Waits for the container to start and returns its streams. Returns `None` if it failed to start or was removed.
+    /// Waits for the container to start and returns its streams. Returns `None` if it failed to
+    /// start or was removed.
     pub async fn wait_for_start(self) -> Option<(Output, SessionInput)> {
         let input = self.input.await.ok()?.and_then(|input| register_fd(input).ok());
         let has_terminal = self.entry.record().plan.terminal.is_some();
@@ -124,7 +125,8 @@ async fn spool_output(mut call: ShimCall, spool: Arc<Spool>, dir: impl AsRef<Pat
 }
 
 impl Output {
-    /// Returns the next chunk, or `None` once the container has exited and all output has been read.
+    /// Returns the next chunk, or `None` once the container has exited and all output has been
+    /// read.
     pub async fn next(&mut self) -> Option<(LogStream, Bytes)> {
         self.spool.next().await
     }

@@ -18,7 +18,8 @@ use crate::ExitStatus;
 use crate::plan::file;
 use crate::wire::{Failure, FrameKind, MAX_FRAME_SIZE, Request, ShimState};
 
-/// Maximum socket path length in bytes. The kernel's limit is 107 bytes, so longer paths are accessed through `/proc/self/fd`.
+/// Maximum socket path length in bytes. The kernel's limit is 107 bytes, so longer paths are
+/// accessed through `/proc/self/fd`.
 const MAX_SOCKET_PATH_LEN: usize = 100;
 /// Timeout for a shim to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -87,7 +88,8 @@ impl ShimCall {
         self.stream.async_io(Interest::READABLE, peek).await
     }
 
-    /// Detaches from the request's command so that it keeps running after the connection is dropped.
+    /// Detaches from the request's command so that it keeps running after the connection is
+    /// dropped.
     pub async fn detach(&mut self) -> io::Result<()> {
         self.stream.write_all(b"\n").await
     }
@@ -156,8 +158,9 @@ fn parse_payload<T: DeserializeOwned>(payload: &[u8]) -> io::Result<T> {
     Ok(serde_json::from_slice(payload)?)
 }
 
-/// Retries `attempt` while the daemon is out of file descriptors or memory, so that a running container is not mistaken
-/// for an exited one. If the shim's listen backlog is full, retries only until the response timeout.
+/// Retries `attempt` while the daemon is out of file descriptors or memory, so that a running
+/// container is not mistaken for an exited one. If the shim's listen backlog is full, retries only
+/// until the response timeout.
 pub async fn retry_transient<T, F>(attempt: impl Fn() -> F) -> Result<T, CallError>
 where
     F: Future<Output = Result<T, CallError>>,

@@ -15,9 +15,9 @@ use crate::{EngineError, Phase};
 const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Engine {
-    /// Creates an image from a container's image and filesystem changes, excluding volumes. Configuration that
-    /// `new_image` does not specify is inherited from the container. If `pause` is set, the container is paused during
-    /// the commit.
+    /// Creates an image from a container's image and filesystem changes, excluding volumes.
+    /// Configuration that `new_image` does not specify is inherited from the container. If `pause`
+    /// is set, the container is paused during the commit.
     pub async fn commit(
         &self,
         id: &str,
@@ -62,8 +62,9 @@ impl Engine {
         Ok(effective_config(&record.spec, image.config))
     }
 
-    /// Creates a layer from a container's changes on top of `parents`. Returns `None` if there are no changes. Paths in
-    /// `excluded` are omitted, and modification times are clamped to `max_mtime`, in seconds since the Unix epoch.
+    /// Creates a layer from a container's changes on top of `parents`. Returns `None` if there are
+    /// no changes. Paths in `excluded` are omitted, and modification times are clamped to
+    /// `max_mtime`, in seconds since the Unix epoch.
     pub async fn commit_layer(
         &self,
         id: &str,

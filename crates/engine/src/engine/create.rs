@@ -1,5 +1,5 @@
-//! Container creation. The image and the spec are combined into a record and a plan, and a shim sets up the container.
-//! The command does not run until the container is started.
+//! Container creation. The image and the spec are combined into a record and a plan, and a shim
+//! sets up the container. The command does not run until the container is started.
 
 use std::fs;
 use std::future::ready;
@@ -70,7 +70,8 @@ impl Engine {
         Ok(container)
     }
 
-    /// Fails if the container's user namespace does not map the owner of a file in the image, a secret or a config.
+    /// Fails if the container's user namespace does not map the owner of a file in the image, a
+    /// secret or a config.
     async fn check_file_owners(
         &self,
         spec: &ContainerSpec,
@@ -126,7 +127,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Writes the record and registers the container. A task container is also set up immediately. Returns warnings.
+    /// Writes the record and registers the container. A task container is also set up immediately.
+    /// Returns warnings.
     async fn create_entry(
         &self,
         id: &str,
@@ -145,7 +147,8 @@ impl Engine {
 
         let _setting_up = self.inner.setting_up.insert(&pending.record.id);
         let record = pending.record.clone();
-        // The record is the last file, because a directory without a record denotes an incomplete container.
+        // The record is the last file, because a directory without a record denotes an incomplete
+        // container.
         let pid = match record.spec.owner {
             Owner::Task => Some(self.set_up_task(pending).await?),
             Owner::User | Owner::Plugin => {
@@ -165,13 +168,15 @@ impl Engine {
         Ok(warnings)
     }
 
-    /// Writes the record of a task container and sets the container up. Returns the PID of the main process.
+    /// Writes the record of a task container and sets the container up. Returns the PID of the main
+    /// process.
     async fn set_up_task(&self, pending: PendingContainer) -> Result<i32, EngineError> {
         let PendingContainer { record, secret_files, secret_env } = pending;
         let write = self.write_record(record.clone());
         let spawn = self.spawn_shim(&record, secret_files, secret_env, ready(true));
         if record.plugin_volumes.is_empty() {
-            // The record only has to be on disk before the command starts. After a crash, a container without one is killed.
+            // The record only has to be on disk before the command starts. After a crash, a
+            // container without one is killed.
             let (spawned, written) = tokio::join!(spawn, write);
             return written.and(spawned);
         }
@@ -212,7 +217,8 @@ impl Engine {
         }
     }
 
-    /// Returns the cgroup of a container that has no record. The shim stores the path in the run directory.
+    /// Returns the cgroup of a container that has no record. The shim stores the path in the run
+    /// directory.
     pub(super) fn orphan_cgroup(&self, id: &str) -> String {
         match fs::read_to_string(self.run_dir(id).join(swarm_shim::runtime::CGROUP_FILE)) {
             Ok(path) if path.ends_with(id) => path,
@@ -395,10 +401,11 @@ impl Engine {
         Ok(SeccompFilter::Custom(name))
     }
 
-    /// Starts the shim and waits until the container is set up. Returns the PID of the main process.
+    /// Starts the shim and waits until the container is set up. Returns the PID of the main
+    /// process.
     ///
-    /// The shim starts immediately, but waits for `resources_ready` before it uses external resources such as the
-    /// network namespace. It aborts if `resources_ready` resolves to `false`.
+    /// The shim starts immediately, but waits for `resources_ready` before it uses external
+    /// resources such as the network namespace. It aborts if `resources_ready` resolves to `false`.
     pub(super) async fn spawn_shim(
         &self,
         record: &Record,
@@ -488,7 +495,8 @@ pub(super) fn write_files(record: &Record, dir: &Path) -> std::io::Result<()> {
     };
     overwrite(&dir.join(resolv_conf::FILE_NAME), resolv)?;
 
-    // These files are not synced: they are written again when the container is set up after a reboot.
+    // These files are not synced: they are written again when the container is set up after a
+    // reboot.
     overwrite(&dir.join(file::PLAN), serde_json::to_vec(&record.plan_with_cdi_edits())?)
 }
 

@@ -33,8 +33,9 @@ enum DeviceProblem {
 
 /// Returns the devices of a container that has `capabilities`.
 ///
-/// VPN images create the TUN device themselves, which Docker allows. Using it requires `CAP_NET_ADMIN`. A process in a user
-/// namespace cannot create device nodes, so such a container gets the node in advance.
+/// VPN images create the TUN device themselves, which Docker allows. Using it requires
+/// `CAP_NET_ADMIN`. A process in a user namespace cannot create device nodes, so such a container
+/// gets the node in advance.
 pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
     let mut devices = spec.devices.clone();
     if spec.privileged {
@@ -62,8 +63,9 @@ pub fn from_spec(spec: &ContainerSpec, capabilities: &[String]) -> Devices {
     Devices::Some(devices, rules)
 }
 
-/// Fails if a requested device is missing on the host or has an invalid target. As in Docker, a privileged container has all
-/// devices at their host paths, so such requests are not checked. Performs blocking I/O.
+/// Fails if a requested device is missing on the host or has an invalid target. As in Docker, a
+/// privileged container has all devices at their host paths, so such requests are not checked.
+/// Performs blocking I/O.
 pub fn check_sources(spec: &ContainerSpec) -> Result<(), DeviceError> {
     for device in &spec.devices {
         if spec.privileged && device.source == device.target {

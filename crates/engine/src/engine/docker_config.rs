@@ -1,4 +1,5 @@
-//! Files in a container's directory that monitoring tools and log shippers expect from Docker. The engine never reads them.
+//! Files in a container's directory that monitoring tools and log shippers expect from Docker. The
+//! engine never reads them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -18,7 +19,8 @@ const MOUNT_ID_FILE: &str = "mount-id";
 /// Docker's name for the writable layer.
 const DIFF_LINK: &str = "diff";
 
-/// The descriptive fields of Docker's file. The command and the environment are omitted, because they may contain credentials.
+/// The descriptive fields of Docker's file. The command and the environment are omitted, because
+/// they may contain credentials.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ContainerFile<'a> {
@@ -40,7 +42,8 @@ struct Config<'a> {
     labels: &'a BTreeMap<String, String>,
 }
 
-/// Updates the files in `dir`. A failure is only logged, because the container does not depend on them. Performs blocking I/O.
+/// Updates the files in `dir`. A failure is only logged, because the container does not depend on
+/// them. Performs blocking I/O.
 pub(super) fn write(record: &Record, dir: &Path) {
     if let Err(error) = try_write(record, dir) {
         tracing::warn!(container = record.name, %error, "failed to write {CONFIG_FILE}");

@@ -1,5 +1,5 @@
-//! Container events. Events are not persisted: only current subscribers receive them, and a slow subscriber loses the
-//! oldest events.
+//! Container events. Events are not persisted: only current subscribers receive them, and a slow
+//! subscriber loses the oldest events.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,8 @@ use tokio::sync::broadcast;
 use super::{ContainerEntry, Engine};
 use crate::{EngineError, HealthState};
 
-/// Number of events buffered for a slow subscriber. Large enough for all containers on a typical node to exit simultaneously.
+/// Number of events buffered for a slow subscriber. Large enough for all containers on a typical
+/// node to exit simultaneously.
 pub(super) const EVENT_BUFFER_SIZE: usize = 1024;
 
 /// A container lifecycle event.

@@ -1,7 +1,7 @@
 //! Exec sessions: commands in running containers with pipes or a terminal attached to the caller.
 //!
-//! The shim passes the file descriptors to the daemon, so data flows directly from the command to this process. A slow
-//! caller blocks only its own command.
+//! The shim passes the file descriptors to the daemon, so data flows directly from the command to
+//! this process. A slow caller blocks only its own command.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
@@ -28,12 +28,13 @@ use crate::{EngineError, ExitStatus};
 const KILLED_EXIT_CODE: i32 = 137;
 /// Maximum size of an output chunk in bytes.
 const CHUNK_SIZE: usize = 16 << 10;
-/// Maximum number of bytes read from each output after the command exits. A pipe never buffers more than this, and the
-/// limit prevents leftover background processes from extending the session indefinitely.
+/// Maximum number of bytes read from each output after the command exits. A pipe never buffers more
+/// than this, and the limit prevents leftover background processes from extending the session
+/// indefinitely.
 const MAX_DRAIN_SIZE: usize = 1 << 20;
 
-/// A command running in a container. Unless the session was detached, dropping it hangs up the command, as closing a
-/// terminal would.
+/// A command running in a container. Unless the session was detached, dropping it hangs up the
+/// command, as closing a terminal would.
 #[derive(Debug)]
 pub struct Session {
     process: Process,
@@ -72,7 +73,8 @@ type AsyncStream = Arc<AsyncFd<OwnedFd>>;
 pub(super) enum Process {
     /// The command runs under the container's shim.
     Shim(ShimCall),
-    /// The command is a child process of the daemon. The container cannot be started until this value is dropped.
+    /// The command is a child process of the daemon. The container cannot be started until this
+    /// value is dropped.
     Helper { child: Box<Child>, _mounts: PluginMounts, _start_guard: OwnedMutexGuard<()> },
     /// A task relays the streams of a helper, and sets the exit code after the last output.
     Relay { exit_code: watch::Receiver<Option<i32>>, _task: AbortOnDropHandle<()> },
@@ -106,7 +108,8 @@ impl Process {
 }
 
 impl Engine {
-    /// Starts a command with the specified streams and returns once it is running. Fails if the command cannot be executed.
+    /// Starts a command with the specified streams and returns once it is running. Fails if the
+    /// command cannot be executed.
     pub async fn open_session(
         &self,
         id: &str,
@@ -117,8 +120,8 @@ impl Engine {
         self.start_session(id, Request::Open { command, streams }, streams.terminal.is_some()).await
     }
 
-    /// Returns the reason why `user` cannot be resolved in a running container. Other failures are reported when a command
-    /// starts.
+    /// Returns the reason why `user` cannot be resolved in a running container. Other failures are
+    /// reported when a command starts.
     pub async fn unknown_user_error(&self, id: &str, user: &str) -> Option<String> {
         let run_dir = self.run_dir(&self.running_entry(id).ok()?.id);
         match send_request(&run_dir, &Request::CheckUser(user.to_owned())).await {
@@ -150,8 +153,8 @@ impl Engine {
 }
 
 impl Session {
-    /// Creates a session from the stdout, stderr and stdin descriptors, in that order. A terminal serves as both input
-    /// and output.
+    /// Creates a session from the stdout, stderr and stdin descriptors, in that order. A terminal
+    /// serves as both input and output.
     pub(super) fn new(
         container: String,
         process: Process,
@@ -237,7 +240,8 @@ impl Session {
         SessionEvent::Exited(self.exit_status.clone().unwrap_or_default())
     }
 
-    /// Detaches from the command so that it keeps running after the session is dropped. Further output is discarded.
+    /// Detaches from the command so that it keeps running after the session is dropped. Further
+    /// output is discarded.
     pub async fn detach(&mut self) {
         if let Process::Shim(call) = &mut self.process {
             // This fails only if the command has exited and the shim closed the connection.
@@ -248,7 +252,8 @@ impl Session {
 }
 
 impl SessionInput {
-    /// Writes all bytes, waiting for the command to read them. The rest is discarded if the command closes its input.
+    /// Writes all bytes, waiting for the command to read them. The rest is discarded if the command
+    /// closes its input.
     pub async fn write(&mut self, mut bytes: &[u8]) {
         let terminal = self.terminal.as_ref().map(|terminal| &terminal.0);
         let Some(stream) = self.pipe.as_ref().or(terminal) else { return };
@@ -268,7 +273,8 @@ impl SessionInput {
         }
     }
 
-    /// Closes the input so that the command reads EOF after the buffered data. Has no effect on a terminal.
+    /// Closes the input so that the command reads EOF after the buffered data. Has no effect on a
+    /// terminal.
     pub fn close(&mut self) {
         self.pipe = None;
     }

@@ -1,4 +1,5 @@
-//! Synchronous exec: runs a command without a terminal in a running container and collects its output.
+//! Synchronous exec: runs a command without a terminal in a running container and collects its
+//! output.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -73,8 +74,8 @@ pub(super) fn reject_nul_bytes(container: &str, command: &Command) -> Result<(),
     })
 }
 
-/// Sends an exec request, appends up to `limit` bytes to `output`, and returns the exit code, or `None` on a timeout. The
-/// shim kills the command when the connection closes.
+/// Sends an exec request, appends up to `limit` bytes to `output`, and returns the exit code, or
+/// `None` on a timeout. The shim kills the command when the connection closes.
 async fn collect_output(
     run_dir: &std::path::Path,
     request: &Request,

@@ -1,5 +1,5 @@
-//! Container health checks. Each running container with a health check has a task that runs it, and [`HealthTracker`]
-//! derives the health state from the results.
+//! Container health checks. Each running container with a health check has a task that runs it, and
+//! [`HealthTracker`] derives the health state from the results.
 
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -19,9 +19,11 @@ const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
 const DEFAULT_RETRIES: u32 = 3;
-/// Minimum delay between checks, because an image may specify a negligible interval and each check spawns several processes.
+/// Minimum delay between checks, because an image may specify a negligible interval and each check
+/// spawns several processes.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
-/// Ratio of the time since the start to the delay between eager checks. They detect readiness at most 25% late.
+/// Ratio of the time since the start to the delay between eager checks. They detect readiness at
+/// most 25% late.
 const EAGER_DELAY_DIVISOR: u32 = 4;
 /// Number of check results to retain. This limit and the output limit below match Docker.
 const MAX_LOG_ENTRIES: usize = 5;
@@ -32,7 +34,8 @@ const NO_EXIT_CODE: i32 = -1;
 const LOG_FILE: &str = "health.json";
 
 impl Engine {
-    /// Starts the health checks of a running container. They stop when the container exits or the engine is closed.
+    /// Starts the health checks of a running container. They stop when the container exits or the
+    /// engine is closed.
     pub(super) fn start_health_checks(&self, entry: &Arc<ContainerEntry>) {
         let Some(check) = entry.record().healthcheck.clone() else { return };
         entry.health.send_replace(HealthState::Starting);
@@ -53,7 +56,8 @@ impl Engine {
         });
     }
 
-    /// Runs the check. Returns `None` if the container is paused at any time during it, because it then cannot respond.
+    /// Runs the check. Returns `None` if the container is paused at any time during it, because it
+    /// then cannot respond.
     async fn check_unless_paused(
         &self,
         entry: &ContainerEntry,
@@ -142,7 +146,8 @@ fn timeout_output(timeout: Duration, output: &[u8]) -> String {
     format!("Health check exceeded timeout ({timeout:?}){separator}{}", truncate_output(output))
 }
 
-/// Saves the health log of an exited container, so that it remains available after a daemon restart.
+/// Saves the health log of an exited container, so that it remains available after a daemon
+/// restart.
 pub(super) async fn save_log(entry: &ContainerEntry, dir: &Path) {
     if entry.record().healthcheck.is_none() {
         return;
@@ -202,8 +207,9 @@ fn command_line(test: &[String]) -> Vec<String> {
     }
 }
 
-/// Computes the health state from check results. A container is unhealthy after `retries` consecutive failures. Failures
-/// during the start period are ignored unless a check has already passed.
+/// Computes the health state from check results. A container is unhealthy after `retries`
+/// consecutive failures. Failures during the start period are ignored unless a check has already
+/// passed.
 struct HealthTracker {
     interval: Duration,
     start_interval: Duration,
@@ -229,7 +235,8 @@ impl HealthTracker {
         }
     }
 
-    /// Checks frequently during the start period, which then lasts at least until the first regular check is due.
+    /// Checks frequently during the start period, which then lasts at least until the first regular
+    /// check is due.
     fn start_eagerly(&mut self) {
         let now = Instant::now();
         self.eager_since = Some(now);

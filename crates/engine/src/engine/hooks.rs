@@ -1,5 +1,5 @@
-//! Lifecycle hooks. The shim runs each hook at most once and records its outcome, so these operations can be interrupted
-//! and repeated, also by another daemon.
+//! Lifecycle hooks. The shim runs each hook at most once and records its outcome, so these
+//! operations can be interrupted and repeated, also by another daemon.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,8 @@ const POST_START: &str = "post_start";
 const PRE_STOP: &str = "pre_stop";
 /// Time beyond a hook's timeout for the shim to kill it and respond.
 const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
-/// Time that a container has to handle its stop signal if the hooks used up the grace period. Matches Kubernetes.
+/// Time that a container has to handle its stop signal if the hooks used up the grace period.
+/// Matches Kubernetes.
 const MIN_SIGNAL_PERIOD: Duration = Duration::from_secs(2);
 
 /// Error returned for a hook that failed.
@@ -56,7 +57,8 @@ impl HookId {
 }
 
 impl Engine {
-    /// Runs the post-start hooks in order until one fails. Calls `on_start` with the number of each hook.
+    /// Runs the post-start hooks in order until one fails. Calls `on_start` with the number of each
+    /// hook.
     pub async fn run_post_start(
         &self,
         id: &str,
@@ -87,8 +89,8 @@ impl Engine {
         None
     }
 
-    /// Runs the pre-stop hooks in order until one fails, within `grace_period`. Returns the time that remains for the
-    /// stop signal.
+    /// Runs the pre-stop hooks in order until one fails, within `grace_period`. Returns the time
+    /// that remains for the stop signal.
     pub(super) async fn run_pre_stop(
         &self,
         entry: &ContainerEntry,

@@ -10,7 +10,8 @@ const LOOPBACK_ENTRIES: &str = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localho
                                 fe00::0\tip6-localnet\nff00::0\tip6-mcastprefix\n\
                                 ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
 
-/// Returns the contents of the file. A container on the host network starts with the host's entries. Performs blocking I/O.
+/// Returns the contents of the file. A container on the host network starts with the host's
+/// entries. Performs blocking I/O.
 pub(super) fn hosts_file(spec: &ContainerSpec, plan: &Plan) -> String {
     let mut text = if matches!(spec.network, NetworkMode::Host)
         && let Ok(host_entries) = fs::read_to_string(HOST_PATH)

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 type Labels = BTreeMap<String, String>;
 
-/// Prefix of the labels that identify tasks and control their access to the daemon. Images are untrusted and must not set them.
+/// Prefix of the labels that identify tasks and control their access to the daemon. Images are
+/// untrusted and must not set them.
 const RESERVED_PREFIX: &str = "com.docker.swarm.";
-/// Maximum total size of inherited labels in bytes. Every event of a container holds a copy of its labels.
+/// Maximum total size of inherited labels in bytes. Every event of a container holds a copy of its
+/// labels.
 const MAX_INHERITED_SIZE: usize = 512 << 10;
 
-/// Adds the image's labels that `labels` does not override. If they exceed the size limit, the largest ones are omitted.
+/// Adds the image's labels that `labels` does not override. If they exceed the size limit, the
+/// largest ones are omitted.
 pub fn inherit(labels: &mut Labels, image_labels: &Labels) {
     let mut inherited: Vec<_> = image_labels
         .iter()

@@ -1,7 +1,7 @@
 //! IPC sharing between containers.
 //!
-//! A mount cannot be bound from another mount namespace, so the `/dev/shm` of a shareable container is mounted on the
-//! host, in the container's run directory, until the container exits.
+//! A mount cannot be bound from another mount namespace, so the `/dev/shm` of a shareable container
+//! is mounted on the host, in the container's run directory, until the container exits.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,8 @@ use crate::spec::{SharedMemory, Sharing};
 use crate::state::Record;
 use crate::{EngineError, Phase};
 
-/// Private directory in the run directory. It keeps other users of the host out of the world-writable tmpfs.
+/// Private directory in the run directory. It keeps other users of the host out of the
+/// world-writable tmpfs.
 const IPC_DIR: &str = "ipc";
 
 impl Engine {
@@ -81,7 +82,8 @@ pub(super) fn mount_shm(record: &Record, run_dir: &Path) -> io::Result<()> {
     Ok(mount(Some("shm"), &path, Some("tmpfs"), flags, Some(options.as_str()))?)
 }
 
-/// Unmounts the container's shareable `/dev/shm`, if any. Containers that have joined it keep their mounts.
+/// Unmounts the container's shareable `/dev/shm`, if any. Containers that have joined it keep their
+/// mounts.
 pub(super) fn unmount_shm(run_dir: &Path) {
     let path = shm_path(run_dir);
     if umount2(&path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {

@@ -24,15 +24,15 @@ use crate::{ContainerState, EngineError, ExitStatus, Phase, cgroup};
 pub const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Time for a killed container to exit before its processes are considered stuck in the kernel.
 const KILL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout for a shim to forward a signal. Longer than the 10 s for which the shim can block while it waits for a
-/// process to start.
+/// Timeout for a shim to forward a signal. Longer than the 10 s for which the shim can block while
+/// it waits for a process to start.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Time for a shim to respond after its container was killed, before it is considered unresponsive.
 const SHIM_PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Engine {
-    /// Starts a container's command. An exited container is set up again first. That fails if the container had secrets
-    /// or configs, because they are not persisted.
+    /// Starts a container's command. An exited container is set up again first. That fails if the
+    /// container had secrets or configs, because they are not persisted.
     pub async fn start(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;
@@ -53,9 +53,9 @@ impl Engine {
         self.start_process(&entry).await
     }
 
-    /// Sets up a standalone container with the options for this run. [`Engine::start`] then starts its command. Files
-    /// referenced by `options`, such as the network namespace, must exist once `resources_ready` resolves to `true`. A
-    /// value of `false` aborts the setup.
+    /// Sets up a standalone container with the options for this run. [`Engine::start`] then starts
+    /// its command. Files referenced by `options`, such as the network namespace, must exist once
+    /// `resources_ready` resolves to `true`. A value of `false` aborts the setup.
     pub async fn set_up_with(
         &self,
         id: &str,
@@ -68,7 +68,8 @@ impl Engine {
         let phase = entry.phase.borrow().clone();
         match phase {
             Phase::Running => return Err(invalid_state(&entry, "start")),
-            // A previous daemon was killed between setup and start. The resources of that setup no longer exist, so discard it.
+            // A previous daemon was killed between setup and start. The resources of that setup no
+            // longer exist, so discard it.
             Phase::Created if entry.is_set_up() => drop(self.terminate(&entry, None, None).await?),
             Phase::Created | Phase::Exited(_) => {}
         }
@@ -121,7 +122,8 @@ impl Engine {
 
         let engine = self.clone();
         let prepared = spawn_blocking(move || {
-            // Resolve CDI devices again, because a driver update may have changed the library paths.
+            // Resolve CDI devices again, because a driver update may have changed the library
+            // paths.
             record.edits = engine.cdi_edits(&record.spec)?;
             super::devices::check_sources(&record.spec)
                 .map_err(EngineError::invalid_spec(&record.name))?;
@@ -210,11 +212,13 @@ impl Engine {
         self.send_signal(&entry, signal).await
     }
 
-    /// Renews the container's lease: the container is killed unless this is called again within `ttl`. The shim enforces
-    /// the lease even while the daemon is down. If the shim is unresponsive, the container is killed immediately.
+    /// Renews the container's lease: the container is killed unless this is called again within
+    /// `ttl`. The shim enforces the lease even while the daemon is down. If the shim is
+    /// unresponsive, the container is killed immediately.
     pub async fn renew_lease(&self, id: &str, ttl: Duration) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
-        // Wait at least `ttl`, so that the previous lease has expired before the container is killed.
+        // Wait at least `ttl`, so that the previous lease has expired before the container is
+        // killed.
         let response_timeout = ttl.max(SIGNAL_TIMEOUT);
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
 
@@ -241,8 +245,9 @@ impl Engine {
         }
     }
 
-    /// Runs the pre-stop hooks, sends `signal` or the container's stop signal, and kills the container if it has not exited
-    /// within `grace_period`, which defaults to the spec's value, or 10 s.
+    /// Runs the pre-stop hooks, sends `signal` or the container's stop signal, and kills the
+    /// container if it has not exited within `grace_period`, which defaults to the spec's value, or
+    /// 10 s.
     pub async fn stop(
         &self,
         id: &str,
@@ -262,7 +267,8 @@ impl Engine {
         Ok(status)
     }
 
-    /// Kills the container if it is running, and waits until it has exited. Unlike [`Self::stop`], emits no stop event.
+    /// Kills the container if it is running, and waits until it has exited. Unlike [`Self::stop`],
+    /// emits no stop event.
     pub async fn kill_and_wait(&self, id: &str) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         if entry.is_set_up() {
@@ -271,7 +277,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Sends the stop signal, then `SIGKILL`, and finally kills the cgroup, until the container exits.
+    /// Sends the stop signal, then `SIGKILL`, and finally kills the cgroup, until the container
+    /// exits.
     async fn terminate(
         &self,
         entry: &ContainerEntry,
@@ -308,8 +315,8 @@ impl Engine {
         self.force_terminate(entry).await
     }
 
-    /// Kills a container through its cgroup after the shim failed to stop it. An unresponsive shim is also killed,
-    /// because it would hold the container's mounts and never report the exit.
+    /// Kills a container through its cgroup after the shim failed to stop it. An unresponsive shim
+    /// is also killed, because it would hold the container's mounts and never report the exit.
     async fn force_terminate(&self, entry: &ContainerEntry) -> Result<ExitStatus, EngineError> {
         let container = entry.name();
         tracing::warn!(container, "shim failed to stop container; killing its cgroup");
@@ -343,7 +350,8 @@ impl Engine {
 
         let id = entry.id.clone();
         let record = entry.record();
-        // Remove the volumes before the record, which is their only reference, so that a crash cannot leak them.
+        // Remove the volumes before the record, which is their only reference, so that a crash
+        // cannot leak them.
         let volume_result = match volumes {
             RemoveVolumes::Anonymous => self.remove_volumes(&id, &record.anonymous_volumes).await,
             RemoveVolumes::Keep => Ok(()),
@@ -396,7 +404,8 @@ impl Engine {
         for name in names {
             self.inner.volumes.release_for_removal(name, id);
             match self.inner.volumes.remove_anonymous(name).await {
-                // The volume is missing, or is shared with another container through `--volumes-from`.
+                // The volume is missing, or is shared with another container through
+                // `--volumes-from`.
                 Err(EngineError::VolumeNotFound(_) | EngineError::VolumeInUse { .. }) => {}
                 other => other?,
             }

@@ -1,5 +1,6 @@
-//! Storage for the log options that are HTTP URLs. They may contain credentials, so they are kept out of the container's
-//! directory, which log shippers mount; see [`crate::docker_root`]. All functions perform blocking I/O.
+//! Storage for the log options that are HTTP URLs. They may contain credentials, so they are kept
+//! out of the container's directory, which log shippers mount; see [`crate::docker_root`]. All
+//! functions perform blocking I/O.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -36,7 +37,8 @@ pub(super) fn save<'a>(record: &'a Record, container_dir: &Path) -> io::Result<C
     Ok(Cow::Owned(stripped))
 }
 
-/// Adds the stored URLs to `record`. A failure is only logged, because the container can run without its log receiver.
+/// Adds the stored URLs to `record`. A failure is only logged, because the container can run
+/// without its log receiver.
 pub(super) fn load(mut record: Record, container_dir: &Path) -> Record {
     match read(container_dir) {
         Ok(urls) => record.spec.log_config.options.extend(urls),

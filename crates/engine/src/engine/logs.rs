@@ -1,4 +1,5 @@
-//! Container logs: reading, the files of the `json-file` driver, and the interface to the other log drivers.
+//! Container logs: reading, the files of the `json-file` driver, and the interface to the other log
+//! drivers.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -26,7 +27,8 @@ pub trait LogDrivers: Send + Sync {
         container: &ContainerState,
     ) -> Result<BTreeMap<String, String>, Box<dyn Error + Send + Sync>>;
 
-    /// Called before a container is removed. The implementation may move [`ContainerState::log_dir`] to keep the log.
+    /// Called before a container is removed. The implementation may move
+    /// [`ContainerState::log_dir`] to keep the log.
     fn before_removal(&self, container: &ContainerState);
 }
 
@@ -52,13 +54,14 @@ impl ContainerState {
 }
 
 impl Engine {
-    /// Installs the log drivers. Without them, only `ContainerSpec::log` applies. Only the first call has an effect.
+    /// Installs the log drivers. Without them, only `ContainerSpec::log` applies. Only the first
+    /// call has an effect.
     pub fn set_log_drivers(&self, drivers: Arc<dyn LogDrivers>) {
         self.inner.log_drivers.get_or_init(|| drivers);
     }
 
-    /// Reads a container's logs. In follow mode, the stream closes when the container exits. Must be called from a Tokio
-    /// runtime.
+    /// Reads a container's logs. In follow mode, the stream closes when the container exits. Must
+    /// be called from a Tokio runtime.
     pub fn logs(&self, id: &str, options: LogOptions) -> Result<reader::Lines, EngineError> {
         let entry = self.find_entry(id)?;
         let dir = self.container_dir(&entry.id).join(file::LOG);

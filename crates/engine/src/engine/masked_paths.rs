@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 
 use crate::plan::{MaskedPath, PlanMount};
 
-/// Returns the paths to mask so that no directory bind mount exposes one of `hidden_paths`. Explicitly bound files and
-/// paths replaced by another mount are not masked. Volumes under `engine_root` remain visible even if `engine_root` is
-/// inside a hidden path. Performs blocking I/O.
+/// Returns the paths to mask so that no directory bind mount exposes one of `hidden_paths`.
+/// Explicitly bound files and paths replaced by another mount are not masked. Volumes under
+/// `engine_root` remain visible even if `engine_root` is inside a hidden path. Performs blocking
+/// I/O.
 pub fn masked_paths(
     mounts: &[PlanMount],
     hidden_paths: &[PathBuf],
@@ -40,7 +41,8 @@ pub fn masked_paths(
     masked
 }
 
-/// Returns the mask for `hidden_path` in a bind mount of the directory `source`, or `None` if the mount does not expose it.
+/// Returns the mask for `hidden_path` in a bind mount of the directory `source`, or `None` if the
+/// mount does not expose it.
 fn mask_for(source: &Path, target: &Path, hidden_path: &Path) -> Option<MaskedPath> {
     if source.starts_with(hidden_path) {
         return Some(MaskedPath { target: target.to_owned() });

@@ -84,8 +84,8 @@ impl Engine {
         }
 
         for target in image.volumes.keys().map(clean_path) {
-            // Skip image volumes that are already mounted. Also skip those below a shared bind mount, because the mount
-            // would propagate to the host.
+            // Skip image volumes that are already mounted. Also skip those below a shared bind
+            // mount, because the mount would propagate to the host.
             let is_covered = mounts.iter().any(|mount| {
                 *mount.target() == target
                     || (mount.is_shared() && target.starts_with(mount.target()))
@@ -107,7 +107,8 @@ impl Engine {
         for mount in mounts {
             ensure_source(mount)?;
             let PlanMount::Bind { source, propagation, options, .. } = mount else { continue };
-            // Slave propagation is the default for these sources, so it must also work on a host with private mounts.
+            // Slave propagation is the default for these sources, so it must also work on a host
+            // with private mounts.
             if propagation.is_slave() && docker_root::overlaps(source, &self.inner.config.root) {
                 continue;
             }
@@ -117,7 +118,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Resolves a bind mount. A mount of Docker's data directory is replaced with mounts of the engine's state.
+    /// Resolves a bind mount. A mount of Docker's data directory is replaced with mounts of the
+    /// engine's state.
     fn resolve_bind(&self, mount: &Mount, all_mounts: &[Mount]) -> Vec<PlanMount> {
         let MountKind::Bind { ref source, read_only, propagation, recursive } = mount.kind else {
             return Vec::new();
@@ -144,7 +146,8 @@ impl Engine {
         binds.into_iter().map(|bind| bind.into_plan(root)).collect()
     }
 
-    /// Marks the volume of a mount as used by the container, creating it if necessary. Returns `None` for other mounts.
+    /// Marks the volume of a mount as used by the container, creating it if necessary. Returns
+    /// `None` for other mounts.
     fn resolve_volume(
         &self,
         id: &str,
@@ -200,7 +203,8 @@ impl Bind {
             return vec![Self { source: dir.clone(), options, ..self.clone() }];
         }
 
-        // All containers use the same view, so it is read-only and its submounts must not propagate.
+        // All containers use the same view, so it is read-only and its submounts must not
+        // propagate.
         let view = Self {
             source: engine_root.join(VIEW_DIR),
             read_only: true,
@@ -216,8 +220,9 @@ impl Bind {
         [view].into_iter().chain(shared_dirs).collect()
     }
 
-    /// Returns a second target for a mount of Docker's data directory at its own path. Such a container expects the host paths
-    /// from the API, such as `LogPath` and `Mountpoint`, to be valid.
+    /// Returns a second target for a mount of Docker's data directory at its own path. Such a
+    /// container expects the host paths from the API, such as `LogPath` and `Mountpoint`, to be
+    /// valid.
     fn host_path_target(&self, engine_root: &Path, all_mounts: &[Mount]) -> Option<PathBuf> {
         let source = clean_path(&self.source);
         let target = clean_path(engine_root.join(source.strip_prefix(DOCKER_ROOT).ok()?));
@@ -225,8 +230,8 @@ impl Bind {
         (source == self.target && !is_covered && !self.propagation.is_shared()).then_some(target)
     }
 
-    /// Sources under the engine's root (layers, build caches, volumes) are mounted `nodev`, because their device nodes come from
-    /// untrusted images and containers.
+    /// Sources under the engine's root (layers, build caches, volumes) are mounted `nodev`, because
+    /// their device nodes come from untrusted images and containers.
     fn into_plan(self, engine_root: &Path) -> PlanMount {
         let Self { source, target, read_only, propagation, recursive, options } = self;
         let flags = if source.starts_with(engine_root) { libc::MOUNT_ATTR_NODEV } else { 0 };

@@ -1,4 +1,5 @@
-//! Emits an event each time a container runs out of memory, including while its main process keeps running.
+//! Emits an event each time a container runs out of memory, including while its main process keeps
+//! running.
 
 mod watcher;
 
@@ -9,14 +10,15 @@ use std::time::Duration;
 use self::watcher::OomWatcher;
 use crate::ExitStatus;
 
-/// Delay between a notification and reading the state. The kernel notifies before it kills a process. The delay also limits
-/// the rate of events.
+/// Delay between a notification and reading the state. The kernel notifies before it kills a
+/// process. The delay also limits the rate of events.
 const SETTLE_DELAY: Duration = Duration::from_millis(250);
 
 /// Tracks the OOM kills of one run that have been reported.
 pub(super) struct OomReporter {
     reported_kills: u64,
-    /// Whether a previous daemon started the container, and has therefore reported the kills so far.
+    /// Whether a previous daemon started the container, and has therefore reported the kills so
+    /// far.
     is_restored: bool,
 }
 
@@ -27,7 +29,8 @@ impl OomReporter {
 
     /// Calls `report` for each out-of-memory condition in `cgroup`.
     pub async fn watch(&mut self, cgroup: &str, report: impl Fn()) -> Infallible {
-        // Without a memory controller or a watcher, OOM kills are reported when the container exits.
+        // Without a memory controller or a watcher, OOM kills are reported when the container
+        // exits.
         let Ok(watcher) = OomWatcher::open(cgroup) else { return pending().await };
 
         self.reported_kills = watcher.state().kills;

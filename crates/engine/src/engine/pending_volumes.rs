@@ -1,8 +1,8 @@
 //! Tracks the anonymous volumes of containers that are being created.
 //!
-//! An anonymous volume is referenced only by its container, so it would leak if the daemon were killed during creation.
-//! Volume names are therefore recorded in the container directory before the volumes are created. The list applies only
-//! while the directory has no container record.
+//! An anonymous volume is referenced only by its container, so it would leak if the daemon were
+//! killed during creation. Volume names are therefore recorded in the container directory before
+//! the volumes are created. The list applies only while the directory has no container record.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;

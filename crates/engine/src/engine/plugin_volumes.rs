@@ -1,5 +1,5 @@
-//! Creates and mounts the plugin volumes of a container. This is separate from resolving its other mounts, which blocks a
-//! thread.
+//! Creates and mounts the plugin volumes of a container. This is separate from resolving its other
+//! mounts, which blocks a thread.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ pub(super) struct ContainerVolumes {
 }
 
 impl Engine {
-    /// Acquires the plugin volumes of the container `id`, creating them if necessary. Anonymous ones are named in `spec`.
+    /// Acquires the plugin volumes of the container `id`, creating them if necessary. Anonymous
+    /// ones are named in `spec`.
     pub(super) async fn create_plugin_volumes(
         &self,
         id: &str,
@@ -32,7 +33,8 @@ impl Engine {
         image: &ImageConfig,
     ) -> Result<ContainerVolumes, EngineError> {
         add_image_volumes(spec, image);
-        // A task uses only the plugin that its spec or a record names. Otherwise any plugin could take over its volume.
+        // A task uses only the plugin that its spec or a record names. Otherwise any plugin could
+        // take over its volume.
         let search_plugins = spec.owner == Owner::User;
         let mut volumes = ContainerVolumes::default();
 

@@ -1,4 +1,5 @@
-//! Validates bind mount propagation. A bind mount can propagate mounts only if the host mount that contains its source does.
+//! Validates bind mount propagation. A bind mount can propagate mounts only if the host mount that
+//! contains its source does.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,7 +39,8 @@ struct Mount {
     is_slave: bool,
 }
 
-/// Returns the mount that contains `path`, according to the mountinfo `table` (proc_pid_mountinfo(5)).
+/// Returns the mount that contains `path`, according to the mountinfo `table`
+/// (proc_pid_mountinfo(5)).
 fn find_mount(path: &Path, table: &str) -> Option<Mount> {
     let candidates =
         table.lines().filter_map(parse_mount).filter(|mount| path.starts_with(&mount.mount_point));

@@ -48,16 +48,16 @@ impl Engine {
     }
 }
 
-/// Copies the host's file unless the container's copy was modified more recently. Writes in place because the file is
-/// bind-mounted.
+/// Copies the host's file unless the container's copy was modified more recently. Writes in place
+/// because the file is bind-mounted.
 fn sync_file(host: &Path, copy: &Path) -> io::Result<()> {
     let copy_mtime = match fs::metadata(copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map(|file| (file.mtime(), file.mtime_nsec()))?,
     };
 
-    // Use the host file's ctime rather than its mtime, because a file restored from a backup or the new target of a
-    // symlink can have an old mtime.
+    // Use the host file's ctime rather than its mtime, because a file restored from a backup or the
+    // new target of a symlink can have an old mtime.
     let host_metadata = [fs::metadata(host)?, fs::symlink_metadata(host)?];
     if host_metadata.iter().any(|file| (file.ctime(), file.ctime_nsec()) > copy_mtime) {
         fs::write(copy, fs::read(host)?)?;

@@ -1,5 +1,5 @@
-//! Merges a container spec with its image config according to Docker's rules: command, environment, health check
-//! and limits.
+//! Merges a container spec with its image config according to Docker's rules: command, environment,
+//! health check and limits.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -47,7 +47,8 @@ pub enum SpecError {
     Sysctl(#[from] SysctlError),
 }
 
-/// Returns the command line: the entrypoint followed by the command. An entrypoint in the spec discards the image's command.
+/// Returns the command line: the entrypoint followed by the command. An entrypoint in the spec
+/// discards the image's command.
 pub fn args(spec: &ContainerSpec, image: &ImageConfig) -> Result<Vec<String>, SpecError> {
     let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image.entrypoint);
     let cmd = if !spec.cmd.is_empty() {
@@ -79,7 +80,8 @@ pub fn stop_signal(spec: &ContainerSpec, image: &ImageConfig) -> Result<i32, Inv
     }
 }
 
-/// Returns the environment. Spec variables override image variables, and a name without a value unsets the variable.
+/// Returns the environment. Spec variables override image variables, and a name without a value
+/// unsets the variable.
 pub fn env(spec: &ContainerSpec, image: &ImageConfig, hostname: &str) -> Vec<String> {
     let defaults = [DEFAULT_PATH.to_owned(), format!("HOSTNAME={hostname}")];
 
@@ -164,8 +166,8 @@ fn validate_mount(mount: &Mount) -> Result<(), SpecError> {
     Ok(())
 }
 
-/// Returns the container's capabilities. If the host cannot restrict devices, `CAP_MKNOD` is dropped unless the spec
-/// explicitly adds it.
+/// Returns the container's capabilities. If the host cannot restrict devices, `CAP_MKNOD` is
+/// dropped unless the spec explicitly adds it.
 pub fn capabilities(
     spec: &ContainerSpec,
     can_restrict_devices: bool,

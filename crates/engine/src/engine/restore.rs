@@ -1,4 +1,5 @@
-//! Live restore: recovers containers after an engine restart, and monitors each live container until it exits.
+//! Live restore: recovers containers after an engine restart, and monitors each live container
+//! until it exits.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -44,8 +45,9 @@ impl Engine {
         Ok(records)
     }
 
-    /// Loads the record in a container directory. Unrelated directories and corrupt records are logged and skipped so
-    /// that the engine can still start. Fails on I/O errors, because the container may be running.
+    /// Loads the record in a container directory. Unrelated directories and corrupt records are
+    /// logged and skipped so that the engine can still start. Fails on I/O errors, because the
+    /// container may be running.
     fn load_record(&self, path: &Path) -> Result<Option<Record>, EngineError> {
         let location = path.display();
         let id = path.file_name().and_then(OsStr::to_str).filter(|name| is_container_id(name));
@@ -199,8 +201,8 @@ async fn query_or_kill_shim(record: &Record, run_dir: &Path) -> Option<ShimState
     None
 }
 
-/// Returns whether the previous daemon was killed before a shim set up this task container. Such a container never ran
-/// and can be created again.
+/// Returns whether the previous daemon was killed before a shim set up this task container. Such a
+/// container never ran and can be created again.
 async fn was_never_set_up(record: &Record, dir: &Path, run_dir: &Path) -> bool {
     // A reboot removes the run directory, so a missing PID file proves nothing after one.
     record.spec.owner == Owner::Task
@@ -229,7 +231,8 @@ async fn monitor_exit(
 
     if let Ok(mut call) = retry_transient(|| ShimCall::open(&run_dir, &Request::Wait)).await {
         tokio::select! {
-            // Both a response and a closed connection indicate an exit. The details are in the exit file.
+            // Both a response and a closed connection indicate an exit. The details are in the exit
+            // file.
             _ = call.next_response() => {}
             () = entry.shim_hung.notified() => call.kill_shim(),
             never = oom.watch(&cgroup, report_oom) => match never {},
@@ -238,7 +241,8 @@ async fn monitor_exit(
 
     health::save_log(entry, &dir).await;
     let status = read_exit_status(dir, run_dir, cgroup).await;
-    // Unmount before the exit becomes visible, so that a replacement can mount storage that allows only one user.
+    // Unmount before the exit becomes visible, so that a replacement can mount storage that allows
+    // only one user.
     volumes.unmount_plugin_volumes(&entry.id, &entry.record().plugin_volumes).await;
 
     {
@@ -251,15 +255,16 @@ async fn monitor_exit(
         report_oom();
     }
 
-    // Update the phase first. Subscribers that see the `die` event or the health reset must already observe the exited phase.
+    // Update the phase first. Subscribers that see the `die` event or the health reset must already
+    // observe the exited phase.
     entry.phase.send_replace(Phase::Exited(status.clone()));
     emit(events, entry, ContainerAction::Die(status.code));
     entry.last_exit.send_replace(Some(status));
     entry.health.send_replace(crate::HealthState::None);
 }
 
-/// Returns the exit status of a container after its shim has exited. If the shim wrote no status, kills the container's
-/// processes and returns a status that describes the cause.
+/// Returns the exit status of a container after its shim has exited. If the shim wrote no status,
+/// kills the container's processes and returns a status that describes the cause.
 async fn read_exit_status(dir: PathBuf, run_dir: PathBuf, cgroup: String) -> ExitStatus {
     super::ipc::unmount_shm(&run_dir);
     let path = dir.join(file::EXIT);

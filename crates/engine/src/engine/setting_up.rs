@@ -1,7 +1,8 @@
 //! Lets observers wait for the start of a container.
 //!
-//! Monitoring tools such as cAdvisor inspect a container once, as soon as its cgroup appears, and ignore it if it is not running.
-//! The cgroup is created while the container is set up, which is before its start.
+//! Monitoring tools such as cAdvisor inspect a container once, as soon as its cgroup appears, and
+//! ignore it if it is not running. The cgroup is created while the container is set up, which is
+//! before its start.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -39,8 +40,8 @@ impl Drop for SettingUpGuard<'_> {
 }
 
 impl Engine {
-    /// Waits briefly if the container with this full ID is being set up, or if it is a standalone container that is about to
-    /// start.
+    /// Waits briefly if the container with this full ID is being set up, or if it is a standalone
+    /// container that is about to start.
     pub async fn wait_for_pending_start(&self, id: &str) {
         let wait = async {
             let mut ids = self.inner.setting_up.0.subscribe();

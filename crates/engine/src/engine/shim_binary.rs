@@ -1,9 +1,10 @@
 //! A read-only copy of the shim binary.
 //!
-//! A container process can open the binary that set it up, for example through a script with `/proc/self/exe` as its
-//! interpreter. If that were the host's file, the container could make it writable and overwrite it. Shims therefore run
-//! from a copy on a read-only tmpfs that is not attached to any mount point. Each daemon creates one copy, which exists
-//! as long as a shim is running from it.
+//! A container process can open the binary that set it up, for example through a script with
+//! `/proc/self/exe` as its interpreter. If that were the host's file, the container could make it
+//! writable and overwrite it. Shims therefore run from a copy on a read-only tmpfs that is not
+//! attached to any mount point. Each daemon creates one copy, which exists as long as a shim is
+//! running from it.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +22,8 @@ use rustix::mount::{
 /// File name of the copy, which appears in the host's process list.
 const FILE_NAME: &str = "swarmd-shim";
 
-/// Maximum time to wait for other processes to close the copy. Spawning a process takes milliseconds.
+/// Maximum time to wait for other processes to close the copy. Spawning a process takes
+/// milliseconds.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay between remount attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -59,8 +61,8 @@ impl ShimBinary {
     }
 }
 
-/// Remounts the filesystem read-only. Retries while it is busy, because processes spawned by other threads inherit the
-/// copy's writable descriptor until they call `exec`.
+/// Remounts the filesystem read-only. Retries while it is busy, because processes spawned by other
+/// threads inherit the copy's writable descriptor until they call `exec`.
 fn remount_read_only(root: &OwnedFd) -> io::Result<()> {
     let deadline = Instant::now() + BUSY_TIMEOUT;
     loop {
@@ -114,7 +116,8 @@ mod tests {
                 }
             });
             while !copies.is_finished() {
-                // SAFETY: the child only sleeps briefly, to simulate the time before `exec`, and then exits.
+                // SAFETY: the child only sleeps briefly, to simulate the time before `exec`, and
+                // then exits.
                 match unsafe { nix::unistd::fork() }.unwrap() {
                     // SAFETY: both functions take only an integer and may be called after `fork`.
                     nix::unistd::ForkResult::Child => unsafe {

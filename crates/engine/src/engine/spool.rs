@@ -1,4 +1,5 @@
-//! Output buffer for slow readers. Data is held in memory up to a limit and then spills to an anonymous temporary file.
+//! Output buffer for slow readers. Data is held in memory up to a limit and then spills to an
+//! anonymous temporary file.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -19,12 +20,13 @@ use crate::log::LogStream;
 
 /// Maximum number of bytes buffered in memory before spilling to disk.
 const MAX_MEMORY: usize = 1 << 20;
-/// Maximum time that the writer waits for memory to become available before it spills to disk. An active reader frees
-/// memory much sooner, and so applies backpressure to the writer.
+/// Maximum time that the writer waits for memory to become available before it spills to disk. An
+/// active reader frees memory much sooner, and so applies backpressure to the writer.
 const BACKPRESSURE_TIMEOUT: Duration = Duration::from_millis(10);
 /// Size of the header before each chunk in the file: the stream ID and the length.
 const HEADER_LEN: usize = 5;
-/// Default maximum backlog in bytes. A reader that exceeds it is disconnected so that it cannot fill the disk.
+/// Default maximum backlog in bytes. A reader that exceeds it is disconnected so that it cannot
+/// fill the disk.
 const MAX_BACKLOG: u64 = 1 << 30;
 /// Number of consumed bytes after which their disk space is released.
 const PUNCH_HOLE_SIZE: u64 = 16 << 20;
@@ -77,8 +79,9 @@ impl Spool {
         Self { max_backlog: u64::MAX, ..Self::default() }
     }
 
-    /// Appends a chunk, creating the overflow file in `dir` if necessary. If the chunk cannot be stored, closes the
-    /// spool instead of blocking the writer and returns `false`. The reader still receives all earlier chunks.
+    /// Appends a chunk, creating the overflow file in `dir` if necessary. If the chunk cannot be
+    /// stored, closes the spool instead of blocking the writer and returns `false`. The reader
+    /// still receives all earlier chunks.
     pub async fn push(&self, dir: &Path, stream: LogStream, bytes: Bytes) -> bool {
         // On timeout, the chunk spills to disk.
         let _ = timeout(BACKPRESSURE_TIMEOUT, self.wait_for_capacity(bytes.len())).await;
@@ -165,7 +168,8 @@ impl Spool {
 }
 
 impl Queue {
-    /// Returns whether `length` more bytes fit in memory. An oversized chunk fits if the queue is empty.
+    /// Returns whether `length` more bytes fit in memory. An oversized chunk fits if the queue is
+    /// empty.
     fn has_capacity(&self, length: usize) -> bool {
         self.memory_bytes + length <= MAX_MEMORY.max(length)
     }

@@ -40,7 +40,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Stores opaque metadata for the container's owner, available from [`crate::ContainerState::metadata`].
+    /// Stores opaque metadata for the container's owner, available from
+    /// [`crate::ContainerState::metadata`].
     pub async fn set_metadata(
         &self,
         id: &str,
@@ -51,8 +52,9 @@ impl Engine {
         self.update_record(&entry, |record| record.metadata = metadata).await
     }
 
-    /// Assigns an image to a container that was created from bare layers. The image must consist of these layers. The
-    /// spec keeps its empty image name, which hides the container from restricted callers.
+    /// Assigns an image to a container that was created from bare layers. The image must consist of
+    /// these layers. The spec keeps its empty image name, which hides the container from restricted
+    /// callers.
     pub async fn set_image(&self, id: &str, image_id: String) -> Result<(), EngineError> {
         let entry = self.find_entry(id)?;
         let _guard = entry.op_lock.lock().await;

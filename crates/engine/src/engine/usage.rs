@@ -89,12 +89,13 @@ impl Engine {
         Ok(spawn_blocking(move || usage::processes(&cgroup_path)).await?)
     }
 
-    /// Returns the container that a host process belongs to. The result is based on the process's cgroups, which a
-    /// container process cannot leave. Fails if the process has exited.
+    /// Returns the container that a host process belongs to. The result is based on the process's
+    /// cgroups, which a container process cannot leave. Fails if the process has exited.
     pub async fn find_by_pid(&self, pid: i32) -> io::Result<Option<ContainerState>> {
         let read = move |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}"));
-        // An exiting process appears to be in no cgroup and would be mistaken for a host process. Check the flag after
-        // reading the cgroups: if the process is not exiting now, it was not exiting then.
+        // An exiting process appears to be in no cgroup and would be mistaken for a host process.
+        // Check the flag after reading the cgroups: if the process is not exiting now, it was not
+        // exiting then.
         let files = spawn_blocking(move || io::Result::Ok((read("cgroup")?, read("stat")?)));
         let (groups, stat) = files.await.map_err(io::Error::other)??;
 
@@ -107,15 +108,16 @@ impl Engine {
         Ok(entry.map(|entry| entry.state()))
     }
 
-    /// Returns the container's traffic counters by interface name. Empty if the container is not running.
+    /// Returns the container's traffic counters by interface name. Empty if the container is not
+    /// running.
     pub async fn traffic(&self, id: &str) -> Result<BTreeMap<String, Traffic>, EngineError> {
         let Some(pid) = self.find_entry(id)?.live().pid else { return Ok(BTreeMap::new()) };
         Ok(spawn_blocking(move || read_traffic(pid)).await?)
     }
 }
 
-/// Returns the traffic counters by interface name for the network namespace of `pid`. Empty if the process has exited.
-/// Performs blocking I/O.
+/// Returns the traffic counters by interface name for the network namespace of `pid`. Empty if the
+/// process has exited. Performs blocking I/O.
 pub fn read_traffic(pid: i32) -> BTreeMap<String, Traffic> {
     let text = fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
     text.lines().filter_map(parse_interface).collect()
@@ -135,15 +137,16 @@ fn sample(usage: usage::BasicUsage, pid: Option<i32>) -> Sample {
     sample
 }
 
-/// Returns whether a process is exiting. In `/proc/PID/stat`, the flags are the seventh field after the parenthesized
-/// command name.
+/// Returns whether a process is exiting. In `/proc/PID/stat`, the flags are the seventh field after
+/// the parenthesized command name.
 fn is_exiting(stat: &str) -> bool {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let flags = fields.split_whitespace().nth(6).and_then(|flags| flags.parse::<u32>().ok());
     flags.is_none_or(|flags| flags & PF_EXITING != 0)
 }
 
-/// Parses a line such as `eth0: 1 2 3 4 …`. Each direction has eight fields, starting with bytes, packets, errors and drops.
+/// Parses a line such as `eth0: 1 2 3 4 …`. Each direction has eight fields, starting with bytes,
+/// packets, errors and drops.
 fn parse_interface(line: &str) -> Option<(String, Traffic)> {
     let (name, numbers) = line.split_once(':')?;
     let numbers: Vec<u64> = numbers.split_whitespace().filter_map(|n| n.parse().ok()).collect();

@@ -1,7 +1,8 @@
 //! Operations on a managed volume that must be atomic with respect to the containers that use it.
 //!
-//! A container checks its volumes while it holds its `op_lock` or, during creation, after it has acquired them. An operation
-//! holds the `op_lock` of every user, and fails if a user is still being created.
+//! A container checks its volumes while it holds its `op_lock` or, during creation, after it has
+//! acquired them. An operation holds the `op_lock` of every user, and fails if a user is still
+//! being created.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,12 +19,14 @@ use crate::spec::{ContainerSpec, MountKind};
 use crate::volume::{self, CopyId};
 use crate::{ContainerState, EngineError, Phase};
 
-/// Time to wait for another operation on a container, such as a start or a `cp`, before its volumes count as in use.
+/// Time to wait for another operation on a container, such as a start or a `cp`, before its volumes
+/// count as in use.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// File in the runtime directory of a container that must be unpaused if the daemon restarts.
 const PAUSE_MARKER: &str = "paused-for-volume";
 
-/// The containers that use a volume. None of them can be started, paused or removed while this value exists.
+/// The containers that use a volume. None of them can be started, paused or removed while this
+/// value exists.
 struct LockedUsers {
     entries: Vec<Arc<ContainerEntry>>,
     _guards: Vec<OwnedMutexGuard<()>>,
@@ -35,7 +38,8 @@ impl LockedUsers {
     }
 }
 
-/// Keeps the running containers of a volume paused. They are unpaused on drop, or when the engine is next opened.
+/// Keeps the running containers of a volume paused. They are unpaused on drop, or when the engine
+/// is next opened.
 pub struct VolumePause {
     engine: Engine,
     volume: String,
@@ -47,7 +51,8 @@ pub struct VolumePause {
 }
 
 impl VolumePause {
-    /// Returns whether no container has been able to write to the volume. Stopping a container unpauses it.
+    /// Returns whether no container has been able to write to the volume. Stopping a container
+    /// unpauses it.
     pub fn is_intact(&self) -> bool {
         self.running.iter().all(|entry| entry.live().is_paused)
             && self.engine.volumes().containers_using(&self.volume) == self.users.ids()
@@ -82,7 +87,8 @@ impl Engine {
         states.filter(|state| state.phase == Phase::Running).collect()
     }
 
-    /// Fences the copy `id` for an operation. Fails with [`EngineError::VolumeInUse`] if a container can write to it.
+    /// Fences the copy `id` for an operation. Fails with [`EngineError::VolumeInUse`] if a
+    /// container can write to it.
     pub async fn fence_volume(
         &self,
         name: &str,
@@ -100,8 +106,8 @@ impl Engine {
             .await
     }
 
-    /// Moves the outdated copy `id` out of the volume namespace. Fails if a container has mounted it. Exited containers
-    /// keep their reference to the name.
+    /// Moves the outdated copy `id` out of the volume namespace. Fails if a container has mounted
+    /// it. Exited containers keep their reference to the name.
     pub async fn retire_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
         let id = id.clone();
@@ -111,8 +117,8 @@ impl Engine {
             .await
     }
 
-    /// Makes the sealed copy `id` the volume `name`. An unrelated volume of that name becomes `NAME.replaced-TIMESTAMP`.
-    /// Fails if a container has mounted it.
+    /// Makes the sealed copy `id` the volume `name`. An unrelated volume of that name becomes
+    /// `NAME.replaced-TIMESTAMP`. Fails if a container has mounted it.
     pub async fn promote_copy(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         let users = self.lock_users(name, ContainerEntry::is_set_up).await?;
         let id = id.clone();
@@ -162,7 +168,8 @@ impl Engine {
         self.run_dir(id).join(PAUSE_MARKER)
     }
 
-    /// Locks the containers that use the volume, in the order of their IDs. Fails if `is_busy` is true for one of them.
+    /// Locks the containers that use the volume, in the order of their IDs. Fails if `is_busy` is
+    /// true for one of them.
     async fn lock_users(
         &self,
         name: &str,
@@ -184,8 +191,8 @@ impl Engine {
         Ok(LockedUsers { entries, _guards: guards })
     }
 
-    /// Acquires and checks the named volumes of a new container. A required copy can then no longer be removed, so it is
-    /// never created empty. Performs blocking I/O.
+    /// Acquires and checks the named volumes of a new container. A required copy can then no longer
+    /// be removed, so it is never created empty. Performs blocking I/O.
     pub(super) fn claim_volumes(&self, id: &str, spec: &ContainerSpec) -> Result<(), EngineError> {
         for mount in &spec.mounts {
             if let MountKind::Volume { name, .. } = &mount.kind
@@ -199,7 +206,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Fails if a volume of the container is fenced or is not the required copy. The caller must hold the `op_lock`.
+    /// Fails if a volume of the container is fenced or is not the required copy. The caller must
+    /// hold the `op_lock`.
     pub(super) async fn check_volumes(&self, entry: &ContainerEntry) -> Result<(), EngineError> {
         let record = entry.record();
         let names: Vec<&String> = record.volumes().collect();

@@ -17,8 +17,8 @@ pub enum WaitCondition {
 }
 
 impl Engine {
-    /// Returns a future that resolves to the last exit status once `condition` is met. The wait starts with this call,
-    /// even if the future is polled later.
+    /// Returns a future that resolves to the last exit status once `condition` is met. The wait
+    /// starts with this call, even if the future is polled later.
     pub fn wait_for(
         &self,
         id: &str,
@@ -34,7 +34,8 @@ impl Engine {
             let removal = async { drop(removed.wait_for(|removed| *removed).await) };
             match condition {
                 WaitCondition::NotRunning => {
-                    // Take the status from `phase`, because `last_exit` is updated later and may still be stale.
+                    // Take the status from `phase`, because `last_exit` is updated later and may
+                    // still be stale.
                     if let Ok(phase) = phase.wait_for(|phase| *phase != Phase::Running).await
                         && let Phase::Exited(status) = &*phase
                     {

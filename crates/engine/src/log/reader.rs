@@ -22,8 +22,8 @@ const BATCH_SIZE: u64 = 64 << 10;
 
 type LineResult = io::Result<LogLine>;
 
-/// Spawns a reader on the current Tokio runtime. `exited` must become true after the container has exited and its log is
-/// complete. Dropping the returned stream stops the reader.
+/// Spawns a reader on the current Tokio runtime. `exited` must become true after the container has
+/// exited and its log is complete. Dropping the returned stream stops the reader.
 pub fn read(dir: PathBuf, options: LogOptions, exited: watch::Receiver<bool>) -> Lines {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_LINES);
     tokio::spawn(async move {

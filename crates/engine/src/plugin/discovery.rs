@@ -1,5 +1,5 @@
-//! Finds plugins in directories: sockets (`NAME.sock`), files that contain a URL (`NAME.spec`) and JSON files (`NAME.json`).
-//! Each can also be in a subdirectory, as in `NAME/NAME.sock`.
+//! Finds plugins in directories: sockets (`NAME.sock`), files that contain a URL (`NAME.spec`) and
+//! JSON files (`NAME.json`). Each can also be in a subdirectory, as in `NAME/NAME.sock`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -53,7 +53,8 @@ enum SpecError {
     Io(#[from] io::Error),
 }
 
-/// Returns the address of each plugin, or the reason that its spec file is invalid. Performs blocking I/O.
+/// Returns the address of each plugin, or the reason that its spec file is invalid. Performs
+/// blocking I/O.
 pub(super) fn scan(dirs: &[PathBuf]) -> BTreeMap<String, Result<Address, InvalidSpecFile>> {
     let mut names = BTreeSet::new();
     for dir in dirs {

@@ -1,5 +1,5 @@
-//! The `VolumeDriver` methods of the plugin protocol. Methods that change state have Docker's timeouts; queries have shorter
-//! ones, because a user is waiting for them.
+//! The `VolumeDriver` methods of the plugin protocol. Methods that change state have Docker's
+//! timeouts; queries have shorter ones, because a user is waiting for them.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -129,7 +129,8 @@ impl Plugin {
         self.call_driver(UNMOUNT, request).await.map(|Empty {}| ())
     }
 
-    /// Returns a volume, or `None` if it does not exist. The protocol does not distinguish this from other rejections.
+    /// Returns a volume, or `None` if it does not exist. The protocol does not distinguish this
+    /// from other rejections.
     pub async fn get(&self, name: &str) -> Result<Option<RemoteVolume>, PluginError> {
         self.activate().await?;
         match self.call(GET, &Request { name, ..Request::default() }).await {
@@ -172,7 +173,8 @@ impl Plugin {
         }
     }
 
-    /// Converts a mount point to a host path for display. The result is empty if the mount point is missing or invalid.
+    /// Converts a mount point to a host path for display. The result is empty if the mount point is
+    /// missing or invalid.
     pub fn display_path(&self, mountpoint: Option<&str>) -> PathBuf {
         let path = to_host_path(mountpoint.unwrap_or_default(), self.mount_prefix.as_ref());
         path.map(|path| path.root.join(path.relative)).unwrap_or_default()

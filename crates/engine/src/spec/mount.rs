@@ -26,15 +26,18 @@ impl Mount {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MountOptions {
-    /// Relative path of the file or directory to mount from a volume or an image. If empty, the root is mounted.
+    /// Relative path of the file or directory to mount from a volume or an image. If empty, the
+    /// root is mounted.
     pub subpath: PathBuf,
     /// Creates a missing bind source as a directory.
     pub create_source: bool,
     /// Keeps the submounts of a read-only bind mount writable.
     pub writable_submounts: bool,
-    /// Whether the user specified the propagation of a bind mount. Otherwise the default depends on the source.
+    /// Whether the user specified the propagation of a bind mount. Otherwise the default depends on
+    /// the source.
     pub has_explicit_propagation: bool,
-    /// Marks a named volume as the anonymous volume of another container, which is removed with its last container.
+    /// Marks a named volume as the anonymous volume of another container, which is removed with its
+    /// last container.
     pub is_anonymous: bool,
     /// The bind source that the user specified, if the container's owner has replaced it.
     pub requested_source: Option<PathBuf>,
@@ -56,16 +59,19 @@ pub struct CopyId {
 pub enum MountKind {
     /// An existing path on the node.
     Bind { source: PathBuf, read_only: bool, propagation: Propagation, recursive: bool },
-    /// A volume, created if missing. An empty volume is populated from the image unless `nocopy` is set.
+    /// A volume, created if missing. An empty volume is populated from the image unless `nocopy` is
+    /// set.
     Volume {
         name: String,
         read_only: bool,
         nocopy: bool,
         labels: BTreeMap<String, String>,
-        /// `local` or the name of a plugin. If empty, an existing volume may have any driver, and a new one is local.
+        /// `local` or the name of a plugin. If empty, an existing volume may have any driver, and a
+        /// new one is local.
         #[serde(default)]
         driver: String,
-        /// Driver options. The local driver accepts `type`, `o` and `device`, for a volume with external storage.
+        /// Driver options. The local driver accepts `type`, `o` and `device`, for a volume with
+        /// external storage.
         options: BTreeMap<String, String>,
     },
     /// A tmpfs. `size` is in bytes, and `mode` defaults to 1777 (octal).

@@ -1,7 +1,8 @@
 //! Copies of managed volumes. Every change of state is a single durable rename or file replacement.
 //!
-//! An *active* copy is a volume with a stamp. A *staged* copy is being written by a move or restore, and a *retired* copy is
-//! outdated. Both are stored in `.copies`, which is not a valid volume name, so they cannot be listed or mounted.
+//! An *active* copy is a volume with a stamp. A *staged* copy is being written by a move or
+//! restore, and a *retired* copy is outdated. Both are stored in `.copies`, which is not a valid
+//! volume name, so they cannot be listed or mounted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -60,7 +61,8 @@ impl VolumeStore {
         self.changes.subscribe()
     }
 
-    /// Returns all copies. Fails on an I/O error, because an unreadable copy must not be mistaken for a missing one.
+    /// Returns all copies. Fails on an I/O error, because an unreadable copy must not be mistaken
+    /// for a missing one.
     pub async fn copies(&self) -> Result<Copies, EngineError> {
         let store = self.clone();
         spawn_blocking(move || store.scan().map_err(EngineError::io("list volume copies"))).await?
@@ -89,8 +91,9 @@ impl VolumeStore {
         Ok(copies)
     }
 
-    /// Stamps the volume `name` as the copy `id`, and creates an empty volume if there is none. Existing data and labels are
-    /// preserved. Fails if the volume has a stamp other than `previous`.
+    /// Stamps the volume `name` as the copy `id`, and creates an empty volume if there is none.
+    /// Existing data and labels are preserved. Fails if the volume has a stamp other than
+    /// `previous`.
     pub async fn adopt(
         &self,
         name: &str,
@@ -136,7 +139,8 @@ impl VolumeStore {
         .await
     }
 
-    /// Creates the staging directory of a copy, or returns the existing one so that the operation can resume.
+    /// Creates the staging directory of a copy, or returns the existing one so that the operation
+    /// can resume.
     pub async fn stage(&self, id: &CopyId, operation_id: &str) -> Result<StagedCopy, EngineError> {
         let dir = self.copy_dir(id, STAGED)?;
         let operation_id = operation_id.to_owned();
@@ -164,7 +168,8 @@ impl VolumeStore {
         Ok(StagedCopy { data_dir, is_sealed })
     }
 
-    /// Marks a staged copy as complete, which allows its promotion. The data must already be synced.
+    /// Marks a staged copy as complete, which allows its promotion. The data must already be
+    /// synced.
     pub async fn seal(
         &self,
         id: &CopyId,
@@ -194,8 +199,8 @@ impl VolumeStore {
         .await
     }
 
-    /// Makes a sealed copy the volume `name`. Another volume of that name is renamed and keeps its data. The caller must
-    /// hold the volume's lock.
+    /// Makes a sealed copy the volume `name`. Another volume of that name is renamed and keeps its
+    /// data. The caller must hold the volume's lock.
     pub(crate) fn promote(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         let staged = self.copy_dir(id, STAGED)?;
         let dir = self.root.join(name);
@@ -227,12 +232,14 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Moves the active copy `id` out of the volume namespace. The caller must hold the volume's lock.
+    /// Moves the active copy `id` out of the volume namespace. The caller must hold the volume's
+    /// lock.
     pub(crate) fn retire(&self, name: &str, id: &CopyId) -> Result<(), EngineError> {
         self.load_copy(name, id)?;
         let retired = self.copy_dir(id, RETIRED)?;
 
-        // Managers that were recovered from a snapshot can allocate the generation of an earlier retired copy again.
+        // Managers that were recovered from a snapshot can allocate the generation of an earlier
+        // retired copy again.
         self.create_copies_dir()
             .and_then(|()| self.discard(&retired))
             .and_then(|()| self.move_volume(name, &retired))
@@ -264,7 +271,8 @@ impl VolumeStore {
         }
     }
 
-    /// Runs `change` on a blocking thread and notifies the subscribers if it succeeds, even if the caller was canceled.
+    /// Runs `change` on a blocking thread and notifies the subscribers if it succeeds, even if the
+    /// caller was canceled.
     pub(super) async fn modify<T: Send + 'static>(
         &self,
         change: impl FnOnce(&Self) -> Result<T, EngineError> + Send + 'static,
@@ -290,7 +298,8 @@ impl VolumeStore {
     }
 }
 
-/// Reads the stamp and the fence in a volume directory. Returns `None` if it has no valid record, no stamp or no data.
+/// Reads the stamp and the fence in a volume directory. Returns `None` if it has no valid record,
+/// no stamp or no data.
 fn read_active(dir: &Path) -> io::Result<Option<ActiveCopy>> {
     let absent = [ErrorKind::NotFound, ErrorKind::NotADirectory, ErrorKind::InvalidData];
     let volume = match record::read(dir) {
@@ -325,7 +334,8 @@ fn entry_names(dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Returns the operation ID in a marker file, or `None` if it does not exist. A corrupt marker remains in effect.
+/// Returns the operation ID in a marker file, or `None` if it does not exist. A corrupt marker
+/// remains in effect.
 pub(super) fn read_marker(path: &Path) -> io::Result<Option<String>> {
     match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),

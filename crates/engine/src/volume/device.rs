@@ -1,6 +1,8 @@
-//! External storage of a volume: a host directory, or a filesystem that is mounted while containers use the volume.
+//! External storage of a volume: a host directory, or a filesystem that is mounted while containers
+//! use the volume.
 //!
-//! The options `type`, `o` and `device` match Docker's local driver and take the same values as mount(8).
+//! The options `type`, `o` and `device` match Docker's local driver and take the same values as
+//! mount(8).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -56,7 +58,8 @@ pub enum ExternalStorage {
 }
 
 impl ExternalStorage {
-    /// Parses driver options. Returns `None` if they are empty, in which case the data is stored in the volume's directory.
+    /// Parses driver options. Returns `None` if they are empty, in which case the data is stored in
+    /// the volume's directory.
     pub fn parse(options: &BTreeMap<String, String>) -> Result<Option<Self>, StorageError> {
         if options.is_empty() {
             return Ok(None);
@@ -107,8 +110,8 @@ fn required_option<'a>(
     options.get(key).filter(|value| !value.is_empty()).ok_or(StorageError::MissingOption(key))
 }
 
-/// Returns the `MOUNT_ATTR_*` flags of a bind volume, which only admins can create. The mount is `nodev` unless the
-/// options include `dev`.
+/// Returns the `MOUNT_ATTR_*` flags of a bind volume, which only admins can create. The mount is
+/// `nodev` unless the options include `dev`.
 fn bind_flags(options: &[&str]) -> u64 {
     let mut flags = libc::MOUNT_ATTR_NODEV;
     for option in options {
@@ -123,8 +126,8 @@ fn bind_flags(options: &[&str]) -> u64 {
     flags
 }
 
-/// Mounts a filesystem on `target`, a path that containers cannot replace. For a network filesystem, blocks until the
-/// server responds.
+/// Mounts a filesystem on `target`, a path that containers cannot replace. For a network
+/// filesystem, blocks until the server responds.
 pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), StorageError> {
     let ExternalStorage::FileSystem { fs_type, device, flags, data } = device else {
         return Ok(());
@@ -151,8 +154,8 @@ pub fn mount_on(target: &Path, device: &ExternalStorage) -> Result<(), StorageEr
     })
 }
 
-/// Returns a device or host for an error message, redacted if it may contain credentials. Users with the viewer role can
-/// read task errors.
+/// Returns a device or host for an error message, redacted if it may contain credentials. Users
+/// with the viewer role can read task errors.
 fn redact(source: &str) -> &str {
     if source.contains(['@', '?', '=']) { "<redacted>" } else { source }
 }
@@ -186,7 +189,8 @@ fn open_dir(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(flags).open(path)
 }
 
-/// Adds the server's IP address to the options. The kernel requires it; mount(8) relies on helpers to resolve the name.
+/// Adds the server's IP address to the options. The kernel requires it; mount(8) relies on helpers
+/// to resolve the name.
 fn with_server_address(
     kind: &str,
     device: &str,
@@ -208,7 +212,8 @@ fn with_server_address(
     };
     let name = name.filter(|name| !name.is_empty()).ok_or(StorageError::NoServer)?;
 
-    // If the device contains credentials, the parsed host name may be a part of them, so omit it from errors.
+    // If the device contains credentials, the parsed host name may be a part of them, so omit it
+    // from errors.
     let display_name = if redact(device) == device { redact(&name) } else { "the server" };
     data.push(format!("addr={}", resolve_host(&name, display_name)?));
     Ok(data)

@@ -1,4 +1,5 @@
-//! Fences. While an operation holds the fence of a copy, no container can start with it, even after a daemon restart.
+//! Fences. While an operation holds the fence of a copy, no container can start with it, even after
+//! a daemon restart.
 
 use std::fs;
 
@@ -9,7 +10,8 @@ use super::{CopyId, VolumeStore, check_name};
 use crate::EngineError;
 
 impl VolumeStore {
-    /// Checks that a container can mount the volume: it is not fenced and, if `required` is set, it is that copy.
+    /// Checks that a container can mount the volume: it is not fenced and, if `required` is set, it
+    /// is that copy.
     pub async fn check_access(
         &self,
         name: &str,
@@ -47,7 +49,8 @@ impl VolumeStore {
         holder.map_err(EngineError::io(format!("read volume {name}")))
     }
 
-    /// Fences the copy `id`. Fails if another operation holds the fence. The caller must hold the volume's lock.
+    /// Fences the copy `id`. Fails if another operation holds the fence. The caller must hold the
+    /// volume's lock.
     pub(crate) fn fence(
         &self,
         name: &str,
@@ -63,7 +66,8 @@ impl VolumeStore {
             .map_err(EngineError::io(format!("fence volume {name}")))
     }
 
-    /// Lifts the fence if this operation holds it. The removal is not synced, because a fence that reappears is lifted again.
+    /// Lifts the fence if this operation holds it. The removal is not synced, because a fence that
+    /// reappears is lifted again.
     pub async fn lift_fence(&self, name: &str, operation_id: &str) -> Result<(), EngineError> {
         check_name(name)?;
         let name = name.to_owned();
@@ -81,8 +85,9 @@ impl VolumeStore {
         .await
     }
 
-    /// Calls `change` with the volume's lock held. Fails if a container that is not in `idle` uses the volume. `guards`
-    /// keep those containers idle, and are released afterwards even if the caller is canceled.
+    /// Calls `change` with the volume's lock held. Fails if a container that is not in `idle` uses
+    /// the volume. `guards` keep those containers idle, and are released afterwards even if the
+    /// caller is canceled.
     pub(crate) async fn modify_if_idle(
         &self,
         name: &str,

@@ -1,8 +1,9 @@
 //! Creation and removal of plugin volumes.
 //!
-//! A plugin volume has a record like a local volume, with its driver, labels and options, and an empty data directory. A
-//! volume that a plugin already has gets its record on first use. Requests to plugins are made only under asynchronous locks
-//! that cover one volume, so a plugin that hangs delays nothing else.
+//! A plugin volume has a record like a local volume, with its driver, labels and options, and an
+//! empty data directory. A volume that a plugin already has gets its record on first use. Requests
+//! to plugins are made only under asynchronous locks that cover one volume, so a plugin that hangs
+//! delays nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::plugin::{Plugin, PluginError, Registry};
 
 /// Timeout for waiting on other requests for the same volume.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for which the exit or removal of a container waits for a plugin. The request then continues in the background.
+/// Time for which the exit or removal of a container waits for a plugin. The request then continues
+/// in the background.
 pub(super) const CLEANUP_WAIT: Duration = Duration::from_secs(5);
 
 /// State of the store for plugin volumes.
@@ -71,7 +73,8 @@ impl VolumeStore {
         &self.plugin_state.registry
     }
 
-    /// Returns the volumes of a driver that were created or used on this node. Does not contact the plugin.
+    /// Returns the volumes of a driver that were created or used on this node. Does not contact the
+    /// plugin.
     pub async fn volumes_of_driver(&self, driver: &str) -> Result<Vec<Volume>, EngineError> {
         let mut volumes = self.list().await?;
         volumes.retain(|volume| volume.has_driver(driver));
@@ -94,7 +97,8 @@ impl VolumeStore {
         plugins.into_iter().zip(results).find_map(|(plugin, found)| found.then_some(plugin))
     }
 
-    /// Returns the requested plugin volume, creating it if necessary, or `None` if the request is for a local volume.
+    /// Returns the requested plugin volume, creating it if necessary, or `None` if the request is
+    /// for a local volume.
     pub(crate) async fn ensure_plugin_volume(
         &self,
         request: &VolumeRequest<'_>,
@@ -180,8 +184,8 @@ impl VolumeStore {
         Ok(volume)
     }
 
-    /// Removes a volume of any driver, including one that only its plugin knows. With `force`, the record is removed even
-    /// if the plugin fails.
+    /// Removes a volume of any driver, including one that only its plugin knows. With `force`, the
+    /// record is removed even if the plugin fails.
     pub async fn remove_any(&self, name: &str, force: bool) -> Result<(), EngineError> {
         match self.remove(name).await {
             Err(EngineError::Plugin(error)) if force => {
@@ -217,7 +221,8 @@ impl VolumeStore {
         self.remove_directory(name).await
     }
 
-    /// Removes the anonymous volume of a container. A failure of its plugin does not fail the removal of the container.
+    /// Removes the anonymous volume of a container. A failure of its plugin does not fail the
+    /// removal of the container.
     pub(crate) async fn remove_anonymous(&self, name: &str) -> Result<(), EngineError> {
         if !self.get(name).await?.is_plugin() {
             return self.remove_directory(name).await;
@@ -226,7 +231,8 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Removes an anonymous plugin volume in the background. If that fails, the volume remains listed.
+    /// Removes an anonymous plugin volume in the background. If that fails, the volume remains
+    /// listed.
     pub(crate) fn spawn_plugin_removal(&self, name: &str) -> JoinHandle<()> {
         let store = self.clone();
         let name = name.to_owned();
@@ -257,7 +263,8 @@ impl VolumeStore {
     }
 }
 
-/// Rejects a request that conflicts with the record. A plugin cannot change the options of a volume.
+/// Rejects a request that conflicts with the record. A plugin cannot change the options of a
+/// volume.
 fn check_compatible(
     existing: &Volume,
     driver: &str,

@@ -12,8 +12,8 @@ use crate::plugin::PluginError;
 /// A volume of any driver.
 #[derive(Debug, Clone)]
 pub struct VolumeDetails {
-    /// For a plugin volume, `mountpoint` is the path that the plugin reports, if any, and `created_at` is 0 if the volume
-    /// was never used on this node.
+    /// For a plugin volume, `mountpoint` is the path that the plugin reports, if any, and
+    /// `created_at` is 0 if the volume was never used on this node.
     pub volume: Volume,
     /// Whether the driver provides the same volume on all nodes.
     pub is_global: bool,
@@ -40,7 +40,8 @@ impl From<Volume> for VolumeDetails {
 }
 
 impl VolumeStore {
-    /// Returns the recorded volumes and the volumes of all plugins. A recorded volume hides others with the same name.
+    /// Returns the recorded volumes and the volumes of all plugins. A recorded volume hides others
+    /// with the same name.
     pub async fn list_all(&self) -> Result<VolumeListing, EngineError> {
         self.plugins().refresh().await;
         let plugins = self.plugins().volume_plugins();

@@ -1,9 +1,10 @@
 //! Mounts of plugin volumes, which last for one run of a container.
 //!
-//! The directory that the plugin returns is bind-mounted on `<root>/volumes/.mounts/<volume>/<container>`, so a plugin
-//! cannot redirect the path after it was checked. This mount point is created before `Mount` is sent and removed after the
-//! plugin has answered `Unmount`. It therefore also records the `Unmount` requests that are due after a crash. It is only
-//! ever removed with rmdir(2), which cannot delete the volume's data.
+//! The directory that the plugin returns is bind-mounted on
+//! `<root>/volumes/.mounts/<volume>/<container>`, so a plugin cannot redirect the path after it was
+//! checked. This mount point is created before `Mount` is sent and removed after the plugin has
+//! answered `Unmount`. It therefore also records the `Unmount` requests that are due after a crash.
+//! It is only ever removed with rmdir(2), which cannot delete the volume's data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -30,11 +31,12 @@ use crate::plugin::{Plugin, PluginError};
 const MOUNTS_DIR: &str = ".mounts";
 /// Timeout for opening the directory that a plugin returned.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delays before the attempts to unmount. A remaining mount is released when the daemon or its container starts again, or
-/// when its volume is removed.
+/// Delays before the attempts to unmount. A remaining mount is released when the daemon or its
+/// container starts again, or when its volume is removed.
 const UNMOUNT_DELAYS_SECS: [u64; 5] = [0, 5, 30, 120, 600];
 
-/// The plugin mounts of a container. They are released in the background when this value is dropped.
+/// The plugin mounts of a container. They are released in the background when this value is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct PluginMounts {
     store: VolumeStore,
@@ -64,7 +66,8 @@ impl VolumeStore {
         self.root.join(MOUNTS_DIR).join(&id.volume).join(&id.container)
     }
 
-    /// Returns the source from which a container mounts a plugin volume. It exists only while the volume is mounted.
+    /// Returns the source from which a container mounts a plugin volume. It exists only while the
+    /// volume is mounted.
     pub(crate) fn plugin_mount_source(&self, volume: &str, container: &str) -> MountSource {
         let path = self.mount_point(&MountId::new(volume, container));
         MountSource { path, read_only: false, recursive: true, flags: libc::MOUNT_ATTR_NODEV }
@@ -194,7 +197,8 @@ impl VolumeStore {
         if let Some(volume) = self.find_record(&id.volume).await?.filter(|v| v.is_plugin()) {
             let plugin = self.plugins().find(&volume.driver).await?;
             match plugin.unmount(&id.volume, &id.container).await {
-                // A plugin that was restarted may not know the mount, so repeating the request would not help.
+                // A plugin that was restarted may not know the mount, so repeating the request
+                // would not help.
                 Err(error @ PluginError::Rejected { .. }) => {
                     tracing::warn!(volume = id.volume, %error, "failed to unmount plugin volume");
                 }
@@ -236,8 +240,8 @@ fn entry_names(dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Clones the mounts at a plugin's directory. A FUSE server can block this indefinitely, so it runs on its own thread
-/// instead of the blocking pool.
+/// Clones the mounts at a plugin's directory. A FUSE server can block this indefinitely, so it runs
+/// on its own thread instead of the blocking pool.
 async fn clone_tree(plugin: &Plugin, source: HostPath) -> io::Result<DetachedMount> {
     let clone = async {
         let permit = plugin.acquire_thread().await;

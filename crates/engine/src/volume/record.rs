@@ -1,5 +1,6 @@
-//! Volume records, stored next to the volume's data. If a record is corrupt or missing, the volume keeps its data and
-//! loses only its labels and options. The stamp of a managed volume is also stored in a separate file, so it is preserved.
+//! Volume records, stored next to the volume's data. If a record is corrupt or missing, the volume
+//! keeps its data and loses only its labels and options. The stamp of a managed volume is also
+//! stored in a separate file, so it is preserved.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -62,7 +63,8 @@ pub fn repair(dir: &Path, name: &str) -> io::Result<()> {
     let data_dir = dir.join(VOLUME_DATA_DIR);
     let stamp = fs::read(dir.join(STAMP_FILE)).ok();
     let copy: Option<CopyId> = stamp.and_then(|json| serde_json::from_slice(&json).ok());
-    // A volume without local data is recreated, with its labels and options, by the next container that uses it.
+    // A volume without local data is recreated, with its labels and options, by the next container
+    // that uses it.
     if copy.is_none() && !has_local_data(&data_dir)? {
         return Ok(());
     }
@@ -79,7 +81,8 @@ pub fn new(dir: &Path, name: &str) -> Volume {
         labels: BTreeMap::new(),
         options: BTreeMap::new(),
         created_at: swarm_shim::exit::now_nanos(),
-        // Treat the volume as named, because an anonymous volume would be removed with its container.
+        // Treat the volume as named, because an anonymous volume would be removed with its
+        // container.
         anonymous: false,
         copy: None,
         mountpoint: dir.join(VOLUME_DATA_DIR),

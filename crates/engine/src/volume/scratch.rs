@@ -1,4 +1,5 @@
-//! Temporary directories on the filesystem of the volumes. They are removed when dropped, or at the next startup.
+//! Temporary directories on the filesystem of the volumes. They are removed when dropped, or at the
+//! next startup.
 
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +13,8 @@ use crate::EngineError;
 /// A temporary directory that containers cannot access.
 #[derive(Debug)]
 pub struct ScratchDir {
-    /// Parent of the data directory. It keeps its restrictive mode when a restore sets that of the data directory.
+    /// Parent of the data directory. It keeps its restrictive mode when a restore sets that of the
+    /// data directory.
     parent: PathBuf,
 }
 

@@ -9,7 +9,8 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, Endpoint, NetworkMode};
 
 impl Containers {
-    /// Returns whether the endpoint refers to a cluster network. Any network that does not exist locally is assumed to be one.
+    /// Returns whether the endpoint refers to a cluster network. Any network that does not exist
+    /// locally is assumed to be one.
     pub(crate) fn is_cluster_endpoint(&self, endpoint: &Endpoint) -> bool {
         endpoint.cluster.is_some() || self.network(&endpoint.network).is_err()
     }
@@ -84,8 +85,8 @@ impl Containers {
         self.inner.cluster.resume_attachments(attachments);
     }
 
-    /// Detaches a running container from a cluster network after the cluster revoked its attachment. The container
-    /// attaches again on its next start.
+    /// Detaches a running container from a cluster network after the cluster revoked its
+    /// attachment. The container attaches again on its next start.
     pub async fn force_detach(&self, container: &str, network: &str) -> Result<()> {
         let entry = self.entry(container);
         let _guard = entry.op_lock.lock().await;

@@ -1,5 +1,6 @@
-//! Automatic starts, after an exit or when the daemon starts. A failed start is retried with backoff, because mounts,
-//! devices, addresses and other containers may become available later, in particular after a boot.
+//! Automatic starts, after an exit or when the daemon starts. A failed start is retried with
+//! backoff, because mounts, devices, addresses and other containers may become available later, in
+//! particular after a boot.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl Containers {
     /// Starts containers when the daemon starts, each after the containers that it depends on.
     pub(crate) fn start_in_order(&self, containers: &[ContainerState]) {
         let graph = self.dependency_graph(containers);
-        // Register all starts first, because a container waits only for dependencies with a pending start.
+        // Register all starts first, because a container waits only for dependencies with a pending
+        // start.
         let tokens: Vec<_> = containers.iter().map(|c| self.new_restart_token(&c.id)).collect();
 
         for (container, token) in containers.iter().zip(tokens) {
@@ -96,7 +98,8 @@ impl Containers {
         }
     }
 
-    /// Makes one attempt to start the container. Returns the delay before the next attempt, if there is one.
+    /// Makes one attempt to start the container. Returns the delay before the next attempt, if
+    /// there is one.
     async fn try_start(
         &self,
         id: &str,
@@ -182,7 +185,8 @@ impl Containers {
     }
 }
 
-/// Returns the delay before the next attempt after `failures` consecutive failures, or `None` if the error is permanent.
+/// Returns the delay before the next attempt after `failures` consecutive failures, or `None` if
+/// the error is permanent.
 fn retry_delay(error: &ContainersError, failures: u32) -> Option<Duration> {
     match error {
         // The command cannot run, or a required container was removed.

@@ -1,7 +1,7 @@
 //! Interface to attachable cluster networks.
 //!
-//! The managers allocate addresses in these networks, so a container cannot start in one while no manager is reachable.
-//! Running containers do not depend on the managers.
+//! The managers allocate addresses in these networks, so a container cannot start in one while no
+//! manager is reachable. Running containers do not depend on the managers.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -55,12 +55,14 @@ pub enum AttachError {
 
 /// Cluster network operations for standalone containers.
 pub trait ClusterNetworks: Send + Sync {
-    /// Allocates an address for a container in a network. The network is set up when the future completes.
+    /// Allocates an address for a container in a network. The network is set up when the future
+    /// completes.
     fn attach(
         &self,
         attachment: ClusterAttachment,
     ) -> BoxFuture<'static, Result<(ClusterNetwork, Ipv4Addr), AttachError>>;
-    /// Releases the container's attachment to the network with the specified ID, or to all networks.
+    /// Releases the container's attachment to the network with the specified ID, or to all
+    /// networks.
     fn detach(&self, container: &str, network: Option<&str>);
     /// Updates the container's name in cluster DNS.
     fn rename(&self, container: &str, name: &str);

@@ -1,5 +1,5 @@
-//! Connects containers to local or cluster networks and disconnects them. For a stopped container, the change takes
-//! effect on the next start.
+//! Connects containers to local or cluster networks and disconnects them. For a stopped container,
+//! the change takes effect on the next start.
 
 use swarm_engine::{ContainerState, Phase};
 use swarm_sandbox::SandboxError;
@@ -98,7 +98,8 @@ impl Containers {
         SandboxError::Forbidden(message).into()
     }
 
-    /// Returns the ID of a local network. Other references are returned unchanged because they may name a cluster network.
+    /// Returns the ID of a local network. Other references are returned unchanged because they may
+    /// name a cluster network.
     fn resolve_network_id(&self, reference: &str) -> String {
         match self.network(reference) {
             Ok(network) => network.id,
@@ -159,7 +160,8 @@ impl Containers {
         self.update_dns_records(&removed).await
     }
 
-    /// Applies `settings` to the container's network sandbox and saves them. `container` has the previous settings.
+    /// Applies `settings` to the container's network sandbox and saves them. `container` has the
+    /// previous settings.
     pub(crate) async fn apply_endpoints(
         &self,
         container: &ContainerState,

@@ -101,8 +101,9 @@ impl Containers {
         self.create_with(spec, settings, None).await
     }
 
-    /// Creates a container for a build step, on layers that do not have to form an image. The container is named after
-    /// its ID, and is cleaned up if the daemon exits before the caller removes it.
+    /// Creates a container for a build step, on layers that do not have to form an image. The
+    /// container is named after its ID, and is cleaned up if the daemon exits before the caller
+    /// removes it.
     pub async fn create_build_step(
         &self,
         spec: ContainerSpec,
@@ -187,7 +188,8 @@ impl Containers {
         self.inner.entries.lock().remove(id);
     }
 
-    /// Returns whether the container is between an exit and the start of its command by the restart policy.
+    /// Returns whether the container is between an exit and the start of its command by the restart
+    /// policy.
     pub fn is_restarting(&self, container: &ContainerState) -> bool {
         if container.phase == Phase::Running || container.owner() == Owner::Task {
             return false;

@@ -1,4 +1,5 @@
-//! Dependencies between standalone containers: shared namespaces, links, inherited volumes and Compose's `depends_on`.
+//! Dependencies between standalone containers: shared namespaces, links, inherited volumes and
+//! Compose's `depends_on`.
 
 use serde::Deserialize;
 use swarm_engine::{ContainerState, SharedMemory};

@@ -1,4 +1,5 @@
-//! Opens TCP connections from inside a container's network namespace. No published port or network is required.
+//! Opens TCP connections from inside a container's network namespace. No published port or network
+//! is required.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,7 +14,8 @@ use tokio::time::timeout;
 use crate::containers::Containers;
 use crate::error::{ContainersError, Result};
 
-/// Connection timeout. A loopback connection completes immediately unless the listen backlog is full.
+/// Connection timeout. A loopback connection completes immediately unless the listen backlog is
+/// full.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Containers {

@@ -1,5 +1,5 @@
-//! DNS records for standalone containers. On every network except the default network, containers are resolvable by
-//! name, short ID, hostname and network alias.
+//! DNS records for standalone containers. On every network except the default network, containers
+//! are resolvable by name, short ID, hostname and network alias.
 
 use swarm_dns::{Zone, ZoneChange};
 use swarm_engine::ContainerState;
@@ -13,8 +13,8 @@ use crate::host_config::{ContainerSettings, Endpoint, NetworkMembership};
 use crate::links::link_records;
 
 impl Containers {
-    /// Updates the DNS zones of the local networks in `settings`. Zones include every container with an allocated
-    /// address, even if it is still starting.
+    /// Updates the DNS zones of the local networks in `settings`. Zones include every container
+    /// with an allocated address, even if it is still starting.
     pub(crate) async fn update_dns_records(&self, settings: &ContainerSettings) -> Result<()> {
         // Serialize updates so that a stale zone cannot overwrite a newer zone.
         let _guard = self.inner.dns_lock.lock().await;
@@ -50,8 +50,8 @@ impl Containers {
                 .into_iter()
                 .map(|attachment| attachment.network_id)
                 .collect(),
-            // The resolver limits some records to one stack. Using the container ID as the stack makes link records
-            // visible only to this container.
+            // The resolver limits some records to one stack. Using the container ID as the stack
+            // makes link records visible only to this container.
             stack: id.to_owned(),
             overrides: settings.dns.clone(),
             internal: !self.has_external_access(settings),

@@ -1,4 +1,5 @@
-//! Validates a container's endpoints, allocates their addresses and derives the configuration of its sandbox.
+//! Validates a container's endpoints, allocates their addresses and derives the configuration of
+//! its sandbox.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -16,7 +17,8 @@ use crate::host_config::{
 };
 
 impl Containers {
-    /// Allocates an address in each of the container's local networks. The addresses remain allocated until released.
+    /// Allocates an address in each of the container's local networks. The addresses remain
+    /// allocated until released.
     pub(crate) async fn assign_addresses(
         &self,
         id: &str,
@@ -46,8 +48,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Returns the static addresses of all containers in a network. They are reserved even while their containers are
-    /// stopped, so that the start order does not matter.
+    /// Returns the static addresses of all containers in a network. They are reserved even while
+    /// their containers are stopped, so that the start order does not matter.
     fn static_addresses(&self, network: &Network) -> Vec<Ipv4Addr> {
         let containers = self.list_standalone();
         let endpoints =
@@ -56,7 +58,8 @@ impl Containers {
         in_network.filter_map(|endpoint| endpoint.static_ipv4).collect()
     }
 
-    /// Validates the container's static addresses and aliases. Networks that do not exist yet are skipped.
+    /// Validates the container's static addresses and aliases. Networks that do not exist yet are
+    /// skipped.
     pub(crate) fn validate_endpoints(&self, settings: &ContainerSettings) -> Result<()> {
         let invalid =
             |reason: &str| ContainersError::Invalid(format!("invalid endpoint settings: {reason}"));

@@ -1,4 +1,5 @@
-//! Per-container settings that the engine does not interpret. They are stored in the engine's container record.
+//! Per-container settings that the engine does not interpret. They are stored in the engine's
+//! container record.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -39,13 +40,15 @@ pub struct ContainerSettings {
     pub dns: DnsOverrides,
     /// Extra hosts file entries: a hostname and its address or `host-gateway`.
     pub hosts: Vec<(String, String)>,
-    /// Legacy links, as pairs of target container and alias. On the default network, the target is an ID.
+    /// Legacy links, as pairs of target container and alias. On the default network, the target is
+    /// an ID.
     pub links: Vec<(String, String)>,
     /// Container to share a PID namespace with.
     pub pid: Option<String>,
     /// Whether the container runs a build step. Build steps are not resumed after a daemon restart.
     pub is_build_step: bool,
-    /// Whether the container has a private user namespace and an isolated address, like the task of an operator.
+    /// Whether the container has a private user namespace and an isolated address, like the task of
+    /// an operator.
     pub is_confined: bool,
     /// Original Docker API create request, returned unchanged on inspect.
     pub request: Value,
@@ -61,7 +64,8 @@ pub struct ContainerSettings {
     pub failure: Option<StartFailure>,
 }
 
-/// The part of [`ContainerSettings`] that describes network membership. Reading it does not depend on the number of ports.
+/// The part of [`ContainerSettings`] that describes network membership. Reading it does not depend
+/// on the number of ports.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct NetworkMembership {
@@ -121,7 +125,8 @@ pub struct Endpoint {
     pub options: BTreeMap<String, String>,
     /// Address assigned while the container is running.
     pub address: Option<Ipv4Addr>,
-    /// For a cluster network, its state at the last attach. In that case, `network` contains the network name.
+    /// For a cluster network, its state at the last attach. In that case, `network` contains the
+    /// network name.
     pub cluster: Option<ClusterNetwork>,
 }
 
@@ -175,7 +180,8 @@ impl Endpoint {
         names.filter(|name| seen.insert(*name)).cloned().collect()
     }
 
-    /// Returns the IPv6 address of a running container: its static address, or the address derived from its IPv4 address.
+    /// Returns the IPv6 address of a running container: its static address, or the address derived
+    /// from its IPv4 address.
     pub fn ipv6_address(&self, network: &Network) -> Option<Ipv6Addr> {
         let derived = network.ipv6()?.derive_address(self.address?);
         Some(self.static_ipv6.unwrap_or(derived))
@@ -192,7 +198,8 @@ impl Endpoint {
         self.network == network.id || self.network == network.name
     }
 
-    /// Returns whether the endpoint is on `network`: the ID of a local network, or the name or ID of a cluster network.
+    /// Returns whether the endpoint is on `network`: the ID of a local network, or the name or ID
+    /// of a cluster network.
     pub fn matches_network(&self, network: &str) -> bool {
         self.network == network
             || self.cluster.as_ref().is_some_and(|cluster| cluster.id == network)

@@ -1,21 +1,25 @@
-//! Standalone containers: containers that are not managed by a task, such as containers created with `docker run`.
+//! Standalone containers: containers that are not managed by a task, such as containers created
+//! with `docker run`.
 //!
-//! The engine runs these containers and records their [`swarm_engine::Owner`]. This crate adds exit handling, links and
-//! DNS records, and sets up networking with [`swarm_sandbox`].
+//! The engine runs these containers and records their [`swarm_engine::Owner`]. This crate adds exit
+//! handling, links and DNS records, and sets up networking with [`swarm_sandbox`].
 //!
-//! The agent never manages standalone containers, and this crate never manages task containers. Standalone containers do
-//! not require a cluster and keep running when the node leaves one.
+//! The agent never manages standalone containers, and this crate never manages task containers.
+//! Standalone containers do not require a cluster and keep running when the node leaves one.
 //!
 //! - [`host_config`]: per-container settings; [`restart`]: restart policies.
 //! - [`cluster`]: the interface to the cluster; `attachments`: attachment to cluster networks.
 //! - `start`, `stop`, `remove`: the container lifecycle.
-//! - `endpoints`: addresses and sandbox configuration; `name_files`: hosts and resolv.conf; `links`: legacy links.
+//! - `endpoints`: addresses and sandbox configuration; `name_files`: hosts and resolv.conf;
+//!   `links`: legacy links.
 //! - `connect`: connecting and disconnecting networks; `dns`: DNS records.
 //! - `shared_network`: the network mode `container:NAME`.
 //! - `dial`: TCP connections to ports inside a container.
 //! - `supervise`: exit handling, including exits that occurred while the daemon was down.
-//! - `auto_start`: starts by the restart policy, with retries; `shutdown`: stopping all containers with the host.
-//! - `dependencies`: what a container needs from other containers; [`order`]: the resulting start and stop order.
+//! - `auto_start`: starts by the restart policy, with retries; `shutdown`: stopping all containers
+//!   with the host.
+//! - `dependencies`: what a container needs from other containers; [`order`]: the resulting start
+//!   and stop order.
 #![forbid(unsafe_code)]
 
 mod attachments;

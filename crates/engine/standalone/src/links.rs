@@ -1,5 +1,6 @@
-//! Legacy container links. On the default network, links are implemented as hosts file entries and environment
-//! variables. On other networks, they are DNS records visible only to the linking container.
+//! Legacy container links. On the default network, links are implemented as hosts file entries and
+//! environment variables. On other networks, they are DNS records visible only to the linking
+//! container.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,8 +30,9 @@ pub(crate) struct LinkTarget {
 }
 
 impl Containers {
-    /// Replaces the link targets of a new container on the default network with container IDs, so that its links survive
-    /// a rename. A target that shares another container's network stands for that container.
+    /// Replaces the link targets of a new container on the default network with container IDs, so
+    /// that its links survive a rename. A target that shares another container's network stands for
+    /// that container.
     pub(crate) fn resolve_links(&self, settings: &mut ContainerSettings) -> Result<()> {
         if !self.has_legacy_links(&settings.network, &settings.endpoints) {
             return Ok(());
@@ -72,8 +74,8 @@ impl Containers {
             })
     }
 
-    /// Returns the target and alias of each link of a container on the default network. A link ends when its target is
-    /// removed. Returns `None` on other networks, where links are DNS aliases.
+    /// Returns the target and alias of each link of a container on the default network. A link ends
+    /// when its target is removed. Returns `None` on other networks, where links are DNS aliases.
     pub fn legacy_links(
         &self,
         container: &ContainerState,
@@ -93,7 +95,8 @@ impl Containers {
         Some(resolved)
     }
 
-    /// Returns the link targets of a container on the default network. Fails if a target is not running.
+    /// Returns the link targets of a container on the default network. Fails if a target is not
+    /// running.
     pub(crate) async fn link_targets(&self, parent: &ContainerState) -> Result<Vec<LinkTarget>> {
         let name = &parent.name;
         let mut targets = Vec::new();
@@ -128,7 +131,8 @@ impl Containers {
         ports
     }
 
-    /// Removes the link with the specified alias. A running container keeps the link until it exits.
+    /// Removes the link with the specified alias. A running container keeps the link until it
+    /// exits.
     pub async fn unlink(&self, reference: &str, alias: &str) -> Result<()> {
         let container = self.get_standalone(reference)?;
         let links = ContainerSettings::from_container(&container).links;
@@ -186,7 +190,8 @@ impl LinkTarget {
     }
 }
 
-/// Returns the DNS records for the container's links in `network`, which are visible only to that container.
+/// Returns the DNS records for the container's links in `network`, which are visible only to that
+/// container.
 pub(crate) fn link_records(
     network: &Network,
     container: &ContainerState,

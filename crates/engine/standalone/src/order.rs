@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 pub struct DependencyGraph(BTreeMap<String, BTreeSet<String>>);
 
 impl DependencyGraph {
-    /// Creates a graph of the containers `ids` from pairs of dependent and dependency. A pair is ignored if it names
-    /// another container or forms a cycle with earlier pairs.
+    /// Creates a graph of the containers `ids` from pairs of dependent and dependency. A pair is
+    /// ignored if it names another container or forms a cycle with earlier pairs.
     pub fn new(ids: Vec<String>, edges: Vec<(String, String)>) -> Self {
         let mut graph = Self(ids.into_iter().map(|id| (id, BTreeSet::new())).collect());
         for (dependent, dependency) in edges {
@@ -30,7 +30,8 @@ impl DependencyGraph {
         self.0.get(dependent).is_some_and(|dependencies| dependencies.contains(dependency))
     }
 
-    /// Calls `stop` for each container once it has completed for all dependents. Unrelated containers stop concurrently.
+    /// Calls `stop` for each container once it has completed for all dependents. Unrelated
+    /// containers stop concurrently.
     pub async fn stop_in_order<F: Future<Output = ()>>(&self, stop: impl Fn(String) -> F) {
         // A token serves as a latch here: it is canceled when its container has stopped.
         let stopped: BTreeMap<String, CancellationToken> =

@@ -5,7 +5,8 @@ use swarm_problem::{Check, Kind, Object, Report, Severity};
 use crate::Containers;
 use crate::host_config::ContainerSettings;
 
-/// Number of consecutive failed starts from which `doctor` reports a container that is still being retried.
+/// Number of consecutive failed starts from which `doctor` reports a container that is still being
+/// retried.
 const REPORTED_FAILURES: u32 = 3;
 
 const CONTAINER_START_FAILED: Kind = Kind::new(

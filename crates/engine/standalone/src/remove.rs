@@ -9,7 +9,8 @@ use crate::host_config::{ContainerSettings, NetworkMode};
 impl Containers {
     /// Removes a container. With `force`, a running container is killed first.
     ///
-    /// As in Docker, a task's container can also be removed, and its service then creates a replacement task.
+    /// As in Docker, a task's container can also be removed, and its service then creates a
+    /// replacement task.
     pub async fn remove(&self, reference: &str, force: bool, volumes: RemoveVolumes) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
         let id = container.id.clone();
@@ -21,7 +22,8 @@ impl Containers {
 
         let entry = self.entry(&id);
         let _guard = entry.op_lock.lock().await;
-        // Check again, because the container may have been started or removed before the lock was acquired.
+        // Check again, because the container may have been started or removed before the lock was
+        // acquired.
         self.ensure_removable(&id, force)?;
 
         self.cancel_restart(&id);
@@ -51,7 +53,8 @@ impl Containers {
         )))
     }
 
-    /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must hold the container's lock.
+    /// Removes a stopped container and its anonymous volumes, logging any failure. The caller must
+    /// hold the container's lock.
     pub(crate) async fn remove_exited_locked(&self, id: &str) {
         self.release_network(id).await;
         match self.inner.engine.remove(id, RemoveVolumes::Anonymous).await {
@@ -62,15 +65,16 @@ impl Containers {
         }
     }
 
-    /// Releases the network resources from the container's last run and saves the updated settings. The caller must hold
-    /// the container's lock.
+    /// Releases the network resources from the container's last run and saves the updated settings.
+    /// The caller must hold the container's lock.
     pub(crate) async fn release_network_and_save(&self, id: &str) {
         if let Some(settings) = self.release_network(id).await {
             self.save_settings(id, &settings).await;
         }
     }
 
-    /// Saves settings after a container exits. If saving fails, exit handling is repeated after the next daemon start.
+    /// Saves settings after a container exits. If saving fails, exit handling is repeated after the
+    /// next daemon start.
     pub(crate) async fn save_settings(&self, id: &str, settings: &ContainerSettings) {
         let is_unchanged = self
             .get_standalone(id)
@@ -82,8 +86,9 @@ impl Containers {
         }
     }
 
-    /// Releases the container's addresses, ports, DNS records and network namespace, and returns the updated settings.
-    /// Resources that cannot be released now are cleaned up at the next daemon start.
+    /// Releases the container's addresses, ports, DNS records and network namespace, and returns
+    /// the updated settings. Resources that cannot be released now are cleaned up at the next
+    /// daemon start.
     pub(crate) async fn release_network(&self, id: &str) -> Option<ContainerSettings> {
         let container = self.get_standalone(id).ok()?;
         let before = ContainerSettings::from_container(&container);

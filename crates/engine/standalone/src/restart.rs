@@ -26,7 +26,8 @@ pub enum RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// Returns whether to restart a container that exited with `code` after `restart_count` restarts.
+    /// Returns whether to restart a container that exited with `code` after `restart_count`
+    /// restarts.
     pub fn should_restart(self, code: i32, restart_count: u32) -> bool {
         match self {
             Self::Never => false,
@@ -47,7 +48,8 @@ impl RestartPolicy {
     }
 }
 
-/// Returns the delay before the next restart, based on the previous delay and the container's uptime.
+/// Returns the delay before the next restart, based on the previous delay and the container's
+/// uptime.
 pub fn next_restart_delay(last: Option<Duration>, uptime: Duration) -> Duration {
     let last =
         if uptime < BACKOFF_RESET_UPTIME { last.unwrap_or_default() } else { Duration::ZERO };

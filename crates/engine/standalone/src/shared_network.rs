@@ -1,5 +1,5 @@
-//! Containers that join the network namespace of another container: their creation, and their restart when that namespace
-//! is replaced.
+//! Containers that join the network namespace of another container: their creation, and their
+//! restart when that namespace is replaced.
 
 use std::collections::HashSet;
 use std::os::unix::fs::MetadataExt;
@@ -15,8 +15,8 @@ use crate::error::{ContainersError, Result};
 use crate::host_config::{ContainerSettings, NetworkMembership, NetworkMode, parse_container_port};
 
 impl Containers {
-    /// Replaces the other container's name with its ID, if it exists. Rejects exposed ports, except for those of the
-    /// image, which inspect reports, so that its output remains a valid request.
+    /// Replaces the other container's name with its ID, if it exists. Rejects exposed ports, except
+    /// for those of the image, which inspect reports, so that its output remains a valid request.
     pub(crate) async fn resolve_shared_network(
         &self,
         spec: &ContainerSpec,
@@ -39,8 +39,9 @@ impl Containers {
         Ok(())
     }
 
-    /// Restarts the containers that are still in the network namespace of a previous run of `owner`. That namespace has
-    /// lost its interfaces, and a running process cannot be moved to another one.
+    /// Restarts the containers that are still in the network namespace of a previous run of
+    /// `owner`. That namespace has lost its interfaces, and a running process cannot be moved to
+    /// another one.
     pub(crate) fn spawn_network_rejoin(&self, owner: String) -> JoinHandle<Option<()>> {
         let containers = self.clone();
         self.spawn_background(async move {
@@ -77,8 +78,8 @@ impl Containers {
         }
     }
 
-    /// Returns whether a running container is not in the current network namespace of `owner`. A one-off container
-    /// (`--rm`) is excluded, because its command must not run twice.
+    /// Returns whether a running container is not in the current network namespace of `owner`. A
+    /// one-off container (`--rm`) is excluded, because its command must not run twice.
     async fn must_rejoin(&self, id: &str, owner: &str) -> bool {
         let Ok(container) = self.get_standalone(id) else { return false };
         let settings = ContainerSettings::from_container(&container);

@@ -1,6 +1,7 @@
 //! Stops the standalone containers when the host shuts down.
 //!
-//! The exits are left unhandled, so the next daemon applies the restart policies as it does after a power loss.
+//! The exits are left unhandled, so the next daemon applies the restart policies as it does after a
+//! power loss.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ impl Containers {
         self.inner.host_shutdown.cancel();
     }
 
-    /// Stops all containers with their stop signal and grace period, each before the containers that it depends on.
+    /// Stops all containers with their stop signal and grace period, each before the containers
+    /// that it depends on.
     pub async fn stop_all(&self) {
         self.begin_host_shutdown();
         let graph = self.dependency_graph(&self.list_standalone());

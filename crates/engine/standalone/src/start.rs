@@ -1,4 +1,5 @@
-//! Container startup: allocates addresses, creates the network namespace, sets up DNS and host ports, and starts the process.
+//! Container startup: allocates addresses, creates the network namespace, sets up DNS and host
+//! ports, and starts the process.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -29,7 +30,8 @@ impl Containers {
         self.start_locked(&id).await
     }
 
-    /// Like [`Containers::start`], with secret files and variables that are held in memory for this run only.
+    /// Like [`Containers::start`], with secret files and variables that are held in memory for this
+    /// run only.
     pub async fn start_with_secrets(
         &self,
         reference: &str,
@@ -62,7 +64,8 @@ impl Containers {
         result
     }
 
-    /// Applies `change` to the settings of a stopped container and starts it. The caller must hold the container's lock.
+    /// Applies `change` to the settings of a stopped container and starts it. The caller must hold
+    /// the container's lock.
     pub(crate) async fn start_container(
         &self,
         id: &str,
@@ -120,7 +123,8 @@ impl Containers {
             NetworkMode::Private => self.ports_to_publish(container, settings).await,
             NetworkMode::None | NetworkMode::Host | NetworkMode::Container(_) => Vec::new(),
         };
-        // Fixed ports are saved with the setup, which avoids a second write of the container's record.
+        // Fixed ports are saved with the setup, which avoids a second write of the container's
+        // record.
         settings.bound_ports = ports.iter().filter_map(|range| range.fixed()).collect();
 
         let links = self.link_targets(container).await?;
@@ -141,7 +145,8 @@ impl Containers {
         };
 
         if let NetworkMode::Container(other) = &settings.network {
-            // A container that shares a network namespace also shares the hostname, hosts file and DNS configuration.
+            // A container that shares a network namespace also shares the hostname, hosts file and
+            // DNS configuration.
             let other = self.inner.engine.inspect(other)?;
             options.hostname = Some(other.plan().hostname.clone());
             options.address = other.spec().address;
@@ -173,7 +178,8 @@ impl Containers {
         Ok(())
     }
 
-    /// Returns the container's PID namespace mode, with the current namespace of the container that it joins.
+    /// Returns the container's PID namespace mode, with the current namespace of the container that
+    /// it joins.
     fn pid_sharing(
         &self,
         container: &ContainerState,
@@ -187,8 +193,8 @@ impl Containers {
         Ok(Sharing::Other(path))
     }
 
-    /// Allocates the container's addresses and returns its network namespace, which [`Containers::create_sandbox`]
-    /// creates later.
+    /// Allocates the container's addresses and returns its network namespace, which
+    /// [`Containers::create_sandbox`] creates later.
     async fn reserve_network(
         &self,
         container: &ContainerState,
@@ -210,7 +216,8 @@ impl Containers {
         Ok(EngineNetwork::Namespace(netns_path))
     }
 
-    /// Creates the empty sandbox of a confined container ahead of its setup, which needs the ID mappings.
+    /// Creates the empty sandbox of a confined container ahead of its setup, which needs the ID
+    /// mappings.
     async fn create_user_namespace(&self, id: &str, is_confined: bool) -> Result<Option<IdMap>> {
         if !is_confined {
             return Ok(None);
@@ -224,7 +231,8 @@ impl Containers {
         Ok(Some(IdMap { uids, gids }))
     }
 
-    /// Creates the sandbox of a container with a private network namespace. Runs concurrently with the container setup.
+    /// Creates the sandbox of a container with a private network namespace. Runs concurrently with
+    /// the container setup.
     async fn create_sandbox(
         &self,
         container: &ContainerState,

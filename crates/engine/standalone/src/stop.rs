@@ -18,9 +18,11 @@ const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
 impl Containers {
-    /// Stops a container with `signal` or its configured stop signal. Returns `false` if it was not running.
+    /// Stops a container with `signal` or its configured stop signal. Returns `false` if it was not
+    /// running.
     ///
-    /// As in Docker, a task's container can also be stopped, and its service then treats the task as failed.
+    /// As in Docker, a task's container can also be stopped, and its service then treats the task
+    /// as failed.
     pub async fn stop(
         &self,
         reference: &str,
@@ -36,8 +38,8 @@ impl Containers {
         Ok(true)
     }
 
-    /// Sends a signal to the container's main process. The stop signal, `SIGKILL` and `SIGTERM` also suppress the
-    /// restart policy.
+    /// Sends a signal to the container's main process. The stop signal, `SIGKILL` and `SIGTERM`
+    /// also suppress the restart policy.
     pub async fn kill(&self, reference: &str, signal: i32) -> Result<()> {
         let container = self.inner.engine.inspect(reference)?;
         if container.phase != Phase::Running && !self.is_restarting(&container) {
@@ -47,7 +49,8 @@ impl Containers {
 
         let is_stop_signal =
             signal == container.stop_signal() || matches!(signal, SIGKILL | SIGTERM);
-        // A slow operation must not block a kill. If it holds the lock, it determines whether the container restarts.
+        // A slow operation must not block a kill. If it holds the lock, it determines whether the
+        // container restarts.
         if is_stop_signal && container.owner() == Owner::User {
             let entry = self.entry(&container.id);
             if let Ok(_guard) = timeout(KILL_LOCK_TIMEOUT, entry.op_lock.lock()).await {
@@ -57,12 +60,14 @@ impl Containers {
         }
 
         match self.inner.engine.kill(&container.id, signal).await {
-            // The container has just exited or is waiting for its next restart, so it has no process.
+            // The container has just exited or is waiting for its next restart, so it has no
+            // process.
             Err(EngineError::InvalidState { .. }) => {}
             result => result?,
         }
 
-        // Wait for the exit because clients usually remove the container next. The timeout covers hung containers.
+        // Wait for the exit because clients usually remove the container next. The timeout covers
+        // hung containers.
         if signal == SIGKILL
             && timeout(KILL_TIMEOUT, self.inner.engine.wait(&container.id)).await.is_ok()
         {

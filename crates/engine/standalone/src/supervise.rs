@@ -1,5 +1,5 @@
-//! Exit handling: releases a container's network, then restarts or removes the container as configured. Also handles
-//! exits that occurred while the daemon was down.
+//! Exit handling: releases a container's network, then restarts or removes the container as
+//! configured. Also handles exits that occurred while the daemon was down.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -86,7 +86,8 @@ impl Containers {
     /// Restores or cleans up a container. Returns whether it must be started.
     async fn resume_container(&self, container: &ContainerState) -> Result<bool> {
         if container.metadata().is_null() {
-            // The previous daemon was killed during creation, before the client received the container ID.
+            // The previous daemon was killed during creation, before the client received the
+            // container ID.
             self.remove_exited_locked(&container.id).await;
             return Ok(false);
         }
@@ -154,7 +155,8 @@ impl Containers {
         }
 
         if self.inner.host_shutdown.is_cancelled() {
-            // The exit is not marked as handled, so that the next daemon applies the restart policy.
+            // The exit is not marked as handled, so that the next daemon applies the restart
+            // policy.
             self.release_network(id).await;
         } else if self.is_restarting(&container) {
             self.release_network_and_save(id).await;

@@ -1,6 +1,7 @@
 //! A host directory and a host device that no container may read or change.
 //!
-//! inotify reports every access to the directory. The device is a loop device that contains a secret.
+//! inotify reports every access to the directory. The device is a loop device that contains a
+//! secret.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
@@ -48,7 +49,8 @@ impl Canary {
         mknodat(CWD, path, FileType::BlockDevice, mode, number).unwrap();
     }
 
-    /// Creates the canary's path below `root`, so that a symlink to it is valid both in a container and on the host.
+    /// Creates the canary's path below `root`, so that a symlink to it is valid both in a container
+    /// and on the host.
     pub fn mirror_in(&self, root: &Path) {
         fs::create_dir_all(root.join(self.directory.strip_prefix("/").unwrap())).unwrap();
     }
@@ -70,7 +72,8 @@ impl Canary {
     }
 }
 
-/// Creates a loop device that starts with [`SECRET`]. The kernel detaches it when the file is closed.
+/// Creates a loop device that starts with [`SECRET`]. The kernel detaches it when the file is
+/// closed.
 fn loop_device() -> File {
     let backing = tempfile::tempfile().unwrap();
     backing.set_len(DEVICE_SIZE).unwrap();

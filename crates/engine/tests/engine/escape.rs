@@ -1,4 +1,5 @@
-//! Tests that malicious images and containers cannot access the host's files, binaries or descriptors.
+//! Tests that malicious images and containers cannot access the host's files, binaries or
+//! descriptors.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -238,7 +239,8 @@ fn socketcall(family: u32) -> i32 {
     result as i32
 }
 
-/// Returns a container that runs the test `name` from this binary, prefixed with the shell command `script`.
+/// Returns a container that runs the test `name` from this binary, prefixed with the shell command
+/// `script`.
 #[cfg(target_arch = "x86_64")]
 fn probe_spec(script: &str, name: &str) -> ContainerSpec {
     let bind = |source: &Path, target: &str| {

@@ -17,7 +17,8 @@ const TERMINAL: StreamOptions = StreamOptions {
     detached: false,
 };
 
-/// Environment variable with the number of short-lived commands to run. Higher values detect rare output loss.
+/// Environment variable with the number of short-lived commands to run. Higher values detect rare
+/// output loss.
 const RUNS_ENV: &str = "SWARM_ENGINE_TEST_RUNS";
 
 /// Returns a command that runs a shell script as `user`.
@@ -157,7 +158,8 @@ async fn exec_tty_has_name_size_and_signals() {
     input.terminal.as_ref().unwrap().resize(TerminalSize { rows: 50, columns: 132 });
     input.write(b"stty size\n").await;
     read_until(&mut session, "50 132\r\n").await;
-    // The shell must survive the interrupt. The command prints a marker once it is in the foreground.
+    // The shell must survive the interrupt. The command prints a marker once it is in the
+    // foreground.
     input.write(b"sh -c 'echo ready; exec sleep 1000'\n").await;
     read_until(&mut session, "\nready").await;
     input.write(b"\x03").await;

@@ -1,4 +1,5 @@
-//! Property test: no combination of image, volumes, mounts and `cp` calls reads or changes the [`Canary`].
+//! Property test: no combination of image, volumes, mounts and `cp` calls reads or changes the
+//! [`Canary`].
 //!
 //! `PROPTEST_CASES` raises the number of cases.
 
@@ -61,8 +62,8 @@ struct Case {
     image_volumes: Vec<&'static str>,
     /// Each mount has a target, or a name to append to the target of the previous mount.
     mounts: Vec<(Source, &'static str, Option<&'static str>)>,
-    /// The `cp` calls. Each has an index into the paths returned by `Fixture::spec`, a suffix to append to that path,
-    /// and a kind.
+    /// The `cp` calls. Each has an index into the paths returned by `Fixture::spec`, a suffix to
+    /// append to that path, and a kind.
     copies: Vec<(usize, &'static str, CopyKind)>,
     user_namespace: bool,
     read_only: bool,
@@ -78,7 +79,8 @@ enum CopyKind {
 
 fn cases() -> impl Strategy<Value = Case> {
     let link = |probability| weighted(probability, select(LINK_TARGETS));
-    // An escape requires a specific combination of links, which uniform choices would almost never produce.
+    // An escape requires a specific combination of links, which uniform choices would almost never
+    // produce.
     let biased_link = |target| prop_oneof![Just(Some(target)), link(0.8)];
     let source = prop_oneof![
         8 => [biased_link("/"), biased_link("$C")].prop_map(Source::Volume),
@@ -147,7 +149,8 @@ impl Fixture {
         rootfs
     }
 
-    /// Returns the spec, and the paths through which the container and `cp` try to reach the canary.
+    /// Returns the spec, and the paths through which the container and `cp` try to reach the
+    /// canary.
     async fn spec(&self, case: &Case) -> (ContainerSpec, Vec<String>) {
         let (mut mounts, mut files, mut paths) = (Vec::new(), Vec::new(), Vec::<String>::new());
         for (source, target, nested) in &case.mounts {
@@ -179,8 +182,8 @@ impl Fixture {
              echo; echo done; sleep 1000",
             paths.join(" ")
         );
-        // Only task containers receive secrets and a user namespace at creation, and only standalone containers allow
-        // `cp` before they start.
+        // Only task containers receive secrets and a user namespace at creation, and only
+        // standalone containers allow `cp` before they start.
         let spec = if case.user_namespace || !files.is_empty() {
             sh(&script)
         } else {

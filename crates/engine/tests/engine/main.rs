@@ -1,5 +1,5 @@
-//! Engine integration tests, which run containers on a busybox root filesystem in a temporary directory. They require
-//! root and the Debian package `busybox-static`.
+//! Engine integration tests, which run containers on a busybox root filesystem in a temporary
+//! directory. They require root and the Debian package `busybox-static`.
 
 #![expect(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Simulates a power failure at each write of a container record. The engine must reopen, and every container with a
-//! record must be able to restart.
+//! Simulates a power failure at each write of a container record. The engine must reopen, and every
+//! container with a record must be able to restart.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -45,7 +45,8 @@ async fn power_loss_preserves_existing_containers() {
 }
 
 impl TestNode {
-    /// Replaces the containers directory with `copy`, truncates unsynced files, and deletes the run directory.
+    /// Replaces the containers directory with `copy`, truncates unsynced files, and deletes the run
+    /// directory.
     fn simulate_power_loss(&self, copy: &Path) {
         for container in fs::read_dir(copy).unwrap() {
             for file in fs::read_dir(container.unwrap().path()).unwrap() {

@@ -16,7 +16,8 @@ pub fn standalone_sh(script: &str) -> ContainerSpec {
     ContainerSpec { owner: Owner::User, ..sh(script) }
 }
 
-/// Environment variable with the number of short-lived containers to run. Higher values detect rare output loss.
+/// Environment variable with the number of short-lived containers to run. Higher values detect rare
+/// output loss.
 const RUNS_ENV: &str = "SWARM_ENGINE_TEST_RUNS";
 
 impl TestNode {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::node::{STEP_TIMEOUT, node, sh};
 
-/// A setup takes about 60 reads. Parsing the mount table for each cgroup controller takes several hundred.
+/// A setup takes about 60 reads. Parsing the mount table for each cgroup controller takes several
+/// hundred.
 const MAX_READS: u64 = 120;
 
 fn field(text: &str, name: &str) -> Option<u64> {

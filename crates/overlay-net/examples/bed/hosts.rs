@@ -79,8 +79,8 @@ impl Drop for Testbed {
     }
 }
 
-/// Guard that enables the system-wide RFS socket flow table and restores it on drop. The data plane normally enables the
-/// table, but cannot do so from a simulated host's namespace.
+/// Guard that enables the system-wide RFS socket flow table and restores it on drop. The data plane
+/// normally enables the table, but cannot do so from a simulated host's namespace.
 struct RfsGuard(Option<String>);
 
 impl RfsGuard {
@@ -122,7 +122,8 @@ pub async fn create_container(host: &Host, network: u8, octet: u8) -> BenchResul
     Ok(NetNs::open(&sandbox.netns)?)
 }
 
-/// Builds the network table for the host `host_index`. `remote` has the last address octet of each container on the other host.
+/// Builds the network table for the host `host_index`. `remote` has the last address octet of each
+/// container on the other host.
 pub fn table(network: u8, host_index: u8, remote: &[u8]) -> NetworkTable {
     let other = 1 - host_index;
     let remote_endpoint = |octet: &u8| RemoteEndpoint {

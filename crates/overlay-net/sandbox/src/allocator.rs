@@ -1,7 +1,7 @@
 //! Address allocation in node-local networks. Performs no I/O.
 //!
-//! The data plane records the addresses of each sandbox, and a new daemon restores the allocator from those records. An
-//! address therefore cannot outlive its sandbox.
+//! The data plane records the addresses of each sandbox, and a new daemon restores the allocator
+//! from those records. An address therefore cannot outlive its sandbox.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -24,12 +24,14 @@ pub enum AddressRequest {
 pub(crate) struct Allocator(HashMap<String, BTreeMap<String, Ipv4Addr>>);
 
 impl Allocator {
-    /// Records an existing allocation. After a crash, a sandbox that was being deleted may share its successor's address.
+    /// Records an existing allocation. After a crash, a sandbox that was being deleted may share
+    /// its successor's address.
     pub fn insert(&mut self, network_id: &str, sandbox_id: &str, address: Ipv4Addr) {
         self.0.entry(network_id.to_owned()).or_default().insert(sandbox_id.to_owned(), address);
     }
 
-    /// Allocates an address. A sandbox retains its current address unless it requests a different static address.
+    /// Allocates an address. A sandbox retains its current address unless it requests a different
+    /// static address.
     pub fn allocate(
         &mut self,
         network: &Network,

@@ -1,8 +1,8 @@
-//! Container network setup, shared by tasks and standalone containers. A sandbox is a container's network namespace
-//! together with its addresses, host ports and DNS resolver.
+//! Container network setup, shared by tasks and standalone containers. A sandbox is a container's
+//! network namespace together with its addresses, host ports and DNS resolver.
 //!
-//! A daemon has one [`Sandboxes`], which is independent of cluster membership. The owner of a container selects its
-//! networks and provides their DNS records.
+//! A daemon has one [`Sandboxes`], which is independent of cluster membership. The owner of a
+//! container selects its networks and provides their DNS records.
 //!
 //! - [`network`]: node-local networks, including `bridge`; `allocator`: their addresses.
 //! - `sandboxes`: sandbox creation and removal, the DNS server, and periodic repair.

@@ -1,6 +1,8 @@
-//! Node-local networks: the default network, `bridge`, and the networks created by `docker network create`.
+//! Node-local networks: the default network, `bridge`, and the networks created by
+//! `docker network create`.
 //!
-//! Tasks and standalone containers share the default network. As in Docker, it does not resolve container names.
+//! Tasks and standalone containers share the default network. As in Docker, it does not resolve
+//! container names.
 
 mod bridge;
 mod defaults;
@@ -72,7 +74,8 @@ pub struct NetworkRequest {
     pub config_from: String,
 }
 
-/// A config-only network: options from which other networks are created. Containers cannot connect to it.
+/// A config-only network: options from which other networks are created. Containers cannot connect
+/// to it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NetworkConfig {
     /// ID of 64 hexadecimal digits.
@@ -113,8 +116,9 @@ impl Network {
         self.name == DEFAULT_NETWORK_NAME
     }
 
-    /// Returns the addresses that have external connectivity but cannot communicate with any container on the network.
-    /// Only the default network has such a range, which is the upper half of its subnet.
+    /// Returns the addresses that have external connectivity but cannot communicate with any
+    /// container on the network. Only the default network has such a range, which is the upper half
+    /// of its subnet.
     pub fn isolated_range(&self) -> Option<Ipv4Net> {
         if !self.is_default() {
             return None;
@@ -180,7 +184,8 @@ impl Network {
         Some(Ipv6Subnet { subnet: self.subnet6?, gateway: self.gateway6? })
     }
 
-    /// Returns Docker's name for the host interface. The name `docker0` is left to a Docker Engine on the same host.
+    /// Returns Docker's name for the host interface. The name `docker0` is left to a Docker Engine
+    /// on the same host.
     fn host_interface_name(&self) -> Option<String> {
         if let Some(name) = &self.bridge.name {
             return Some(name.clone());
@@ -230,7 +235,8 @@ pub fn default_network_id() -> String {
     predefined_network_id(DEFAULT_NETWORK_NAME)
 }
 
-/// Returns the fixed ID of a predefined network: the bytes of its name, padded to 64 hexadecimal digits.
+/// Returns the fixed ID of a predefined network: the bytes of its name, padded to 64 hexadecimal
+/// digits.
 pub fn predefined_network_id(name: &str) -> String {
     format!("{:0<64}", hex::encode(name))
 }

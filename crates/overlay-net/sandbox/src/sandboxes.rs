@@ -36,7 +36,8 @@ pub type OpenNetError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Dependencies and configuration for [`Sandboxes`].
 pub struct SandboxesConfig {
-    /// Called on first use, so that an unused daemon does not modify the host's network configuration.
+    /// Called on first use, so that an unused daemon does not modify the host's network
+    /// configuration.
     pub open_net: NetOpener,
     /// Whether a previous daemon has opened the data plane since the host booted.
     pub was_net_opened: bool,
@@ -69,7 +70,8 @@ struct Inner {
     dns: Supervisor,
     /// Directory of the DNS server's control socket.
     dns_dir: PathBuf,
-    /// Whether the DNS server was stopped intentionally, in which case its next start is not a repair.
+    /// Whether the DNS server was stopped intentionally, in which case its next start is not a
+    /// repair.
     is_dns_stopped: AtomicBool,
     /// Resolver configurations by sandbox ID.
     resolvers: Mutex<HashMap<String, ResolverConfig>>,
@@ -112,7 +114,8 @@ impl Sandboxes {
         self.inner.was_net_opened
     }
 
-    /// Returns the node's data plane. The first call opens it and restores the addresses of the existing sandboxes.
+    /// Returns the node's data plane. The first call opens it and restores the addresses of the
+    /// existing sandboxes.
     pub async fn net(&self) -> Result<&NodeNet> {
         self.inner.net.get_or_try_init(|| self.open_net()).await
     }
@@ -150,7 +153,8 @@ impl Sandboxes {
         Ok(self.net().await?.ensure_sandbox(id, config).await?)
     }
 
-    /// Publishes host ports for an existing sandbox. Has no effect if the sandbox already has host ports.
+    /// Publishes host ports for an existing sandbox. Has no effect if the sandbox already has host
+    /// ports.
     pub async fn publish_ports(&self, id: &str, ports: &[PortRange]) -> Result<Sandbox> {
         self.activate_gateways(ports).await?;
         Ok(self.net().await?.publish_ports(id, ports).await?)
@@ -161,13 +165,14 @@ impl Sandboxes {
         self.stop_workers(id).await;
         self.net().await?.delete_sandbox(id).await?;
 
-        // Release the addresses last, so that traffic for their next owner cannot reach this container.
+        // Release the addresses last, so that traffic for their next owner cannot reach this
+        // container.
         self.inner.allocator.lock().release(id, None);
         Ok(())
     }
 
-    /// Stops the DNS server and removes the kernel state of the default network, unless containers use them. Both are
-    /// recreated on demand.
+    /// Stops the DNS server and removes the kernel state of the default network, unless containers
+    /// use them. Both are recreated on demand.
     pub async fn release_unused(&self) -> Result<()> {
         self.remove_unused_instances().await?;
         self.release_parents().await?;

@@ -28,7 +28,8 @@ pub(crate) struct Forwarding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Edit(Edit),
-    /// Adds the uplinks to a firewalld zone. firewalld does not allow other processes to modify its table.
+    /// Adds the uplinks to a firewalld zone. firewalld does not allow other processes to modify its
+    /// table.
     JoinZone,
     LeaveZone,
 }
@@ -38,7 +39,8 @@ pub(super) enum Action {
 pub(super) struct Edit {
     pub backend: Backend,
     pub table: String,
-    /// Whether `iptables` manages the table. It cannot list a table that contains native conntrack expressions.
+    /// Whether `iptables` manages the table. It cannot list a table that contains native conntrack
+    /// expressions.
     pub is_iptables: bool,
     /// Chain and handle of each jump to delete.
     pub old_jumps: Vec<(String, u64)>,
@@ -77,7 +79,8 @@ impl Action {
 }
 
 impl Forwarding {
-    /// Returns sample packets of outbound connections, their replies and connections to published ports.
+    /// Returns sample packets of outbound connections, their replies and connections to published
+    /// ports.
     pub(super) fn packets(&self) -> Vec<Packet> {
         // Each end is an interface and an address.
         let uplink = Some(Interface { name: naming::uplink(""), index: 0 });
@@ -107,8 +110,9 @@ impl Forwarding {
     }
 }
 
-/// Returns the change that lets container traffic through `table`, or `None` if no change is needed. A table that does
-/// not drop the traffic is left alone, unless it has a [`USER_CHAIN`] that must take effect.
+/// Returns the change that lets container traffic through `table`, or `None` if no change is
+/// needed. A table that does not drop the traffic is left alone, unless it has a [`USER_CHAIN`]
+/// that must take effect.
 pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     let packets = forwarding.packets();
     if table.name.starts_with(FIREWALLD_TABLE) {
@@ -116,7 +120,8 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     }
 
     let has_user_chain = table.chains.contains_key(USER_CHAIN);
-    // The isolation would block all outbound traffic if the host's external interface is one of Docker's bridges.
+    // The isolation would block all outbound traffic if the host's external interface is one of
+    // Docker's bridges.
     let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
         && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
     // Only the jumps are counted. If an accept rule is missing, a sample packet is dropped below.
@@ -189,7 +194,8 @@ pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
     Some(edit(table, &chains, Goal::Remove { deletes_user_chain }))
 }
 
-/// Returns whether `table` is firewalld's and passes forwarded packets to the chain of [`FIREWALLD_ZONE`].
+/// Returns whether `table` is firewalld's and passes forwarded packets to the chain of
+/// [`FIREWALLD_ZONE`].
 pub(super) fn uses_own_zone(table: &Table) -> bool {
     if table.name != FIREWALLD_TABLE {
         return false;
@@ -202,7 +208,8 @@ pub(super) fn uses_own_zone(table: &Table) -> bool {
     })
 }
 
-/// Returns whether `iptables` manages the table, judging by the names of its tables and built-in chains.
+/// Returns whether `iptables` manages the table, judging by the names of its tables and built-in
+/// chains.
 pub(super) fn is_iptables(table: &Table) -> bool {
     if table.backend == Backend::Inet
         || !matches!(table.name.as_str(), "filter" | "mangle" | "security")
@@ -231,8 +238,8 @@ fn edit(table: &Table, chains: &[&str], goal: Goal) -> Action {
     })
 }
 
-/// Places the jump after Docker's, which Docker inserts at the start of the chain. `DOCKER-USER` and the isolation of
-/// Docker's containers then apply regardless of which daemon started first.
+/// Places the jump after Docker's, which Docker inserts at the start of the chain. `DOCKER-USER`
+/// and the isolation of Docker's containers then apply regardless of which daemon started first.
 fn new_jump(table: &Table, chain: &str) -> Jump {
     let after =
         table.rules(chain).iter().rfind(|rule| is_docker_jump(rule)).map(|rule| rule.handle);

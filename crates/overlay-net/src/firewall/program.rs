@@ -1,5 +1,5 @@
-//! Changes made through a firewall's own program: `firewall-cmd`, and `iptables-legacy-restore`, which holds the lock
-//! that serializes writers of legacy tables.
+//! Changes made through a firewall's own program: `firewall-cmd`, and `iptables-legacy-restore`,
+//! which holds the lock that serializes writers of legacy tables.
 
 use std::io;
 use std::process::Stdio;
@@ -19,8 +19,8 @@ use crate::naming::UPLINK_PREFIX;
 /// Maximum run time of a program.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Adds the uplinks to the `trusted` zone, which takes effect immediately. A reload discards that setting and activates
-/// the zone that [`create_zone`] defines.
+/// Adds the uplinks to the `trusted` zone, which takes effect immediately. A reload discards that
+/// setting and activates the zone that [`create_zone`] defines.
 pub(super) async fn trust_uplinks(ns: &NetNs) -> Result<()> {
     firewall_cmd(ns, &["--zone=trusted", &format!("--add-interface={UPLINK_PREFIX}+")]).await
 }

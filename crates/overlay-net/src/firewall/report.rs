@@ -1,5 +1,6 @@
-//! Finds the container and cluster traffic that the host's firewall drops. A rule that may match counts as allowing the
-//! traffic, so that an unusual configuration is not reported by mistake. Performs no I/O.
+//! Finds the container and cluster traffic that the host's firewall drops. A rule that may match
+//! counts as allowing the traffic, so that an unusual configuration is not reported by mistake.
+//! Performs no I/O.
 
 use std::net::Ipv4Addr;
 
@@ -15,7 +16,8 @@ const UFW_CHAIN: &str = "ufw-user-input";
 /// Traffic that a chain of the host's firewall drops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FirewallBlock {
-    /// The program that configures the chain: `ufw`, `firewall-cmd`, `iptables`, `iptables-legacy` or `nft`.
+    /// The program that configures the chain: `ufw`, `firewall-cmd`, `iptables`, `iptables-legacy`
+    /// or `nft`.
     pub program: &'static str,
     /// The base chain: `FAMILY TABLE CHAIN` for `nft`, and otherwise only its name.
     pub chain: String,

@@ -1,5 +1,5 @@
-//! Captures packets on all links in a namespace and counts the packets that contain a marker. Used to verify that
-//! traffic on an encrypted network is not readable on the wire.
+//! Captures packets on all links in a namespace and counts the packets that contain a marker. Used
+//! to verify that traffic on an encrypted network is not readable on the wire.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -17,11 +17,13 @@ use nix::sys::time::{TimeVal, TimeValLike};
 
 /// Maximum size of a GSO frame including its Ethernet header, in bytes.
 const MAX_FRAME_SIZE: usize = 65_536 + 18;
-/// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being scanned.
+/// Socket receive buffer size in bytes, large enough to absorb a burst while a frame is being
+/// scanned.
 const RECV_BUFFER_SIZE: usize = 32 << 20;
 /// Interval at which the capture thread checks the stop flag, in milliseconds.
 const POLL_INTERVAL_MS: i64 = 50;
-/// Maximum time to read queued frames after the capture is stopped. On a busy link, the queue is never empty.
+/// Maximum time to read queued frames after the capture is stopped. On a busy link, the queue is
+/// never empty.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running packet capture, stopped on drop.

@@ -1,5 +1,6 @@
-//! Detached mounts of kernel pseudo-filesystems, scoped to the calling thread's network namespace. A mount has no path
-//! and is released when its file descriptor is closed and its thread has finished the current job or created another mount.
+//! Detached mounts of kernel pseudo-filesystems, scoped to the calling thread's network namespace.
+//! A mount has no path and is released when its file descriptor is closed and its thread has
+//! finished the current job or created another mount.
 
 use std::cell::Cell;
 use std::io;
@@ -8,18 +9,20 @@ use std::os::fd::OwnedFd;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsmount, fsopen};
 
 thread_local! {
-    /// The thread's most recent mount. Releasing a mount waits for an RCU grace period, which takes up to 2 ms. Namespace
-    /// threads do that after sending their result, so their callers do not wait for it.
+    /// The thread's most recent mount. Releasing a mount waits for an RCU grace period, which takes
+    /// up to 2 ms. Namespace threads do that after sending their result, so their callers do not
+    /// wait for it.
     static LAST_MOUNT: Cell<Option<OwnedFd>> = const { Cell::new(None) };
 }
 
-/// Mounts sysfs to access the current namespace's links. An existing mount only exposes the namespace in which it was created.
+/// Mounts sysfs to access the current namespace's links. An existing mount only exposes the
+/// namespace in which it was created.
 pub(crate) fn sysfs() -> io::Result<OwnedFd> {
     mount("sysfs")
 }
 
-/// Mounts procfs to access the current namespace's sysctls. On a shared mount, the kernel searches the entries of all
-/// namespaces linearly, which takes 1 ms per lookup with 600 containers.
+/// Mounts procfs to access the current namespace's sysctls. On a shared mount, the kernel searches
+/// the entries of all namespaces linearly, which takes 1 ms per lookup with 600 containers.
 pub(crate) fn procfs() -> io::Result<OwnedFd> {
     mount("proc")
 }

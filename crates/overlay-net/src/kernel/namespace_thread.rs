@@ -1,5 +1,6 @@
-//! The threads that enter network namespaces. They are reused, because on a busy host a new thread waits about 4 ms for its first
-//! time slice, whereas a sleeping thread usually runs as soon as it is woken.
+//! The threads that enter network namespaces. They are reused, because on a busy host a new thread
+//! waits about 4 ms for its first time slice, whereas a sleeping thread usually runs as soon as it
+//! is woken.
 
 use std::fs::File;
 use std::io;
@@ -36,7 +37,8 @@ impl ThreadPool {
         Self { idle: Mutex::new(Vec::new()) }
     }
 
-    /// Starts `job` on an idle or a new thread. Jobs never wait for each other, because some block for a long time.
+    /// Starts `job` on an idle or a new thread. Jobs never wait for each other, because some block
+    /// for a long time.
     pub fn execute(&'static self, job: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let job: Job = Box::new(job);
         let idle = self.idle.lock().pop();

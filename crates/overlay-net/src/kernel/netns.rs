@@ -1,5 +1,5 @@
-//! Creates, pins, opens, enters and deletes network namespaces. Namespaces are entered on dedicated threads so that
-//! runtime threads never change namespace.
+//! Creates, pins, opens, enters and deletes network namespaces. Namespaces are entered on dedicated
+//! threads so that runtime threads never change namespace.
 
 use std::fs::{self, File};
 use std::io;
@@ -29,14 +29,15 @@ impl NetNs {
         Self::open(Path::new(THREAD_NETNS))
     }
 
-    /// Opens a namespace by path: either a pin created by [`NetNs::create`] or `/proc/<pid>/ns/net`.
+    /// Opens a namespace by path: either a pin created by [`NetNs::create`] or
+    /// `/proc/<pid>/ns/net`.
     pub fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).context(|| format!("open namespace {}", path.display()))?;
         Ok(Self(Arc::new(file)))
     }
 
-    /// Opens the namespace pinned at `path`, or creates one and pins it with a bind mount. A regular file left at `path`
-    /// after a reboot is reused.
+    /// Opens the namespace pinned at `path`, or creates one and pins it with a bind mount. A
+    /// regular file left at `path` after a reboot is reused.
     pub async fn create(path: &Path) -> Result<Self> {
         if is_pinned(path) {
             return Self::open(path);
@@ -48,8 +49,9 @@ impl NetNs {
         Ok(ns)
     }
 
-    /// Creates a namespace without a pin and returns it with the result of `configure`, which runs in it. If `userns` is set,
-    /// the namespace is owned by a new user namespace; otherwise it is owned by the host.
+    /// Creates a namespace without a pin and returns it with the result of `configure`, which runs
+    /// in it. If `userns` is set, the namespace is owned by a new user namespace; otherwise it is
+    /// owned by the host.
     pub(crate) async fn create_with<T: Send + 'static>(
         userns: Option<NewUserns>,
         configure: impl FnOnce() -> Result<T> + Send + 'static,
@@ -61,7 +63,8 @@ impl NetNs {
         .await?
     }
 
-    /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was created.
+    /// Pins this namespace at `path` unless a pin already exists. Returns whether a pin was
+    /// created.
     pub fn pin(&self, path: &Path) -> Result<bool> {
         if is_pinned(path) {
             return Ok(false);
@@ -71,8 +74,8 @@ impl NetNs {
         Ok(true)
     }
 
-    /// Runs `f` on a dedicated thread in the namespace without blocking the runtime. Sockets opened by `f` remain in the
-    /// namespace when used from other threads.
+    /// Runs `f` on a dedicated thread in the namespace without blocking the runtime. Sockets opened
+    /// by `f` remain in the namespace when used from other threads.
     pub async fn run<T, F>(&self, f: F) -> Result<T>
     where
         T: Send + 'static,
@@ -98,8 +101,8 @@ impl NetNs {
         receiver.recv().map_err(|_| panic_error())?
     }
 
-    /// Moves the calling thread into the namespace. Only call this from [`NetNs::run`], from a short-lived thread or immediately
-    /// before `exec`.
+    /// Moves the calling thread into the namespace. Only call this from [`NetNs::run`], from a
+    /// short-lived thread or immediately before `exec`.
     pub fn enter(&self) -> Result<()> {
         setns(self.as_fd(), CloneFlags::CLONE_NEWNET).context(|| "enter namespace".to_owned())
     }
@@ -120,7 +123,8 @@ pub fn is_pinned(path: &Path) -> bool {
     statfs(path).is_ok_and(|stat| stat.filesystem_type() == NSFS_MAGIC)
 }
 
-/// Removes the pin at `path`, if any. The namespace is destroyed when its last reference is released.
+/// Removes the pin at `path`, if any. The namespace is destroyed when its last reference is
+/// released.
 pub fn delete(path: &Path) -> Result<()> {
     while is_pinned(path) {
         umount2(path, MntFlags::MNT_DETACH).context(|| format!("unmount {}", path.display()))?;

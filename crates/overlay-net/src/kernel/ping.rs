@@ -1,5 +1,5 @@
-//! Sends ICMP echo requests from the calling thread's namespace. The target's kernel replies regardless of whether any
-//! application is running.
+//! Sends ICMP echo requests from the calling thread's namespace. The target's kernel replies
+//! regardless of whether any application is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,7 +13,8 @@ use crate::probe_retry::{BATCH_INTERVAL, BATCH_SIZE, Retry};
 /// ICMP echo request (RFC 792). The kernel sets the checksum and identifier.
 const ECHO_REQUEST: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, 1];
 
-/// Returns the addresses that do not respond to several requests. Returns early once all have responded.
+/// Returns the addresses that do not respond to several requests. Returns early once all have
+/// responded.
 pub fn find_unreachable(addresses: &[Ipv4Addr]) -> io::Result<BTreeSet<Ipv4Addr>> {
     let socket = socket(
         AddressFamily::Inet,

@@ -10,9 +10,9 @@ use crate::error::{Context, NetError, Result};
 use crate::kernel::mount;
 use crate::kernel::netns::NetNs;
 
-/// Maximum TCP send buffer size in containers, in bytes. With the Linux default of 4 MiB, a sender sometimes blocks
-/// while the encrypted network is idle; this size increases stream throughput by 5% (ADR 13). 16 MiB gains another 2%,
-/// but up to doubles the queueing delay of other streams.
+/// Maximum TCP send buffer size in containers, in bytes. With the Linux default of 4 MiB, a sender
+/// sometimes blocks while the encrypted network is idle; this size increases stream throughput by
+/// 5% (ADR 13). 16 MiB gains another 2%, but up to doubles the queueing delay of other streams.
 const SEND_BUFFER_MAX: u64 = 8 << 20;
 /// Minimum, default and maximum TCP send buffer size (Linux `networking/ip-sysctl`).
 const SEND_BUFFERS_PATH: &str = "ipv4/tcp_wmem";
@@ -27,13 +27,14 @@ pub(crate) enum Requirement {
     Optional,
 }
 
-/// Returns the host namespace settings, which enable forwarding between uplinks and external interfaces.
+/// Returns the host namespace settings, which enable forwarding between uplinks and external
+/// interfaces.
 pub(crate) fn host_settings() -> Vec<Setting> {
     vec![required("ipv4/ip_forward", "1")]
 }
 
-/// Returns the settings for the host side of an uplink, which carries host connections to ports published on the
-/// loopback address.
+/// Returns the settings for the host side of an uplink, which carries host connections to ports
+/// published on the loopback address.
 pub(crate) fn host_uplink_settings(link: &str) -> Vec<Setting> {
     let conf = format!("ipv4/conf/{link}");
     vec![
@@ -43,23 +44,28 @@ pub(crate) fn host_uplink_settings(link: &str) -> Vec<Setting> {
     ]
 }
 
-/// Returns the settings for a network's namespace, which acts as a router with proxy ARP for the entire network.
+/// Returns the settings for a network's namespace, which acts as a router with proxy ARP for the
+/// entire network.
 pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
     let mut settings = vec![
         required("ipv4/ip_forward", "1"),
-        // Forwarded packets have no local socket, so early demux has no benefit (Linux `networking/ip-sysctl`).
+        // Forwarded packets have no local socket, so early demux has no benefit (Linux
+        // `networking/ip-sysctl`).
         optional("ipv4/ip_early_demux", "0"),
         required("ipv4/conf/all/rp_filter", "0"),
-        // Links created later belong to containers, so make them drop packets with spoofed source addresses.
+        // Links created later belong to containers, so make them drop packets with spoofed source
+        // addresses.
         required("ipv4/conf/default/rp_filter", "1"),
         required("ipv4/conf/all/send_redirects", "0"),
         required("ipv4/conf/default/send_redirects", "0"),
         required("ipv4/conf/all/proxy_arp", "1"),
         // Send an ICMP error for every rejected connection instead of rate limiting.
         required("ipv4/icmp_ratelimit", "0"),
-        // Accept the TCP reset for a connection to a removed backend, although it is outside the TCP window.
+        // Accept the TCP reset for a connection to a removed backend, although it is outside the
+        // TCP window.
         optional("netfilter/nf_conntrack_tcp_be_liberal", "1"),
-        // Idle connections expire after five days ([`crate::table::MAX_IDLE_SECS`]) unless the service overrides the timeout.
+        // Idle connections expire after five days ([`crate::table::MAX_IDLE_SECS`]) unless the
+        // service overrides the timeout.
         optional("netfilter/nf_conntrack_tcp_timeout_established", "432000"),
     ];
 
@@ -72,8 +78,8 @@ pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
     settings
 }
 
-/// Returns the IPv6 settings for a network's namespace. Neighbors and addresses are static, so link-local addresses,
-/// duplicate address detection and router advertisements are disabled.
+/// Returns the IPv6 settings for a network's namespace. Neighbors and addresses are static, so
+/// link-local addresses, duplicate address detection and router advertisements are disabled.
 fn network_ipv6_settings() -> Vec<Setting> {
     vec![
         required("ipv6/conf/default/addr_gen_mode", "1"),
@@ -114,8 +120,8 @@ pub(crate) fn configure_current_sandbox() -> Result<()> {
     Ok(())
 }
 
-/// Returns the container settings, which allow unprivileged ping and binding to low ports. IPv6 is disabled on a link
-/// unless its network enables it.
+/// Returns the container settings, which allow unprivileged ping and binding to low ports. IPv6 is
+/// disabled on a link unless its network enables it.
 fn sandbox_settings() -> Vec<Setting> {
     vec![
         required("ipv4/conf/all/rp_filter", "0"),
@@ -133,7 +139,8 @@ fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
     open_sysctl(proc, SEND_BUFFERS_PATH, OFlags::WRONLY)?.write_all(sizes.as_bytes())
 }
 
-/// Returns `sizes` with the maximum raised to [`SEND_BUFFER_MAX`], or `None` if it is already at least that large.
+/// Returns `sizes` with the maximum raised to [`SEND_BUFFER_MAX`], or `None` if it is already at
+/// least that large.
 fn raise_maximum(sizes: &str) -> Option<String> {
     let (prefix, maximum) = sizes.trim().rsplit_once(char::is_whitespace)?;
     let is_too_small = maximum.parse::<u64>().ok()? < SEND_BUFFER_MAX;

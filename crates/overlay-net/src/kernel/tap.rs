@@ -1,5 +1,5 @@
-//! TAP devices that connect encrypted networks to `swarmd-wireguard`. The devices are created here and held open by that
-//! process. They persist without it, but pass no traffic.
+//! TAP devices that connect encrypted networks to `swarmd-wireguard`. The devices are created here
+//! and held open by that process. They persist without it, but pass no traffic.
 
 use std::ffi::{c_int, c_short, c_uint};
 use std::fs::OpenOptions;
@@ -26,8 +26,8 @@ nix::ioctl_write_ptr_bad!(set_interface, libc::TUNSETIFF, IfReq);
 nix::ioctl_write_int_bad!(set_persistent, libc::TUNSETPERSIST);
 nix::ioctl_write_int_bad!(set_offload, libc::TUNSETOFFLOAD);
 
-/// Opens the TAP device `name` in the calling thread's namespace, creating it if necessary. The device persists after
-/// the file is closed.
+/// Opens the TAP device `name` in the calling thread's namespace, creating it if necessary. The
+/// device persists after the file is closed.
 pub(crate) fn open_or_create(name: &str) -> io::Result<OwnedFd> {
     let file = OpenOptions::new()
         .read(true)

@@ -1,6 +1,6 @@
-//! User namespaces that own container network namespaces, so that root in a container can only configure that
-//! container's network. The kernel records the owner at creation, so the user namespace can be obtained from the network
-//! namespace.
+//! User namespaces that own container network namespaces, so that root in a container can only
+//! configure that container's network. The kernel records the owner at creation, so the user
+//! namespace can be obtained from the network namespace.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,12 +26,12 @@ pub(crate) struct NewUserns {
     pub mappings: IdMappings,
 }
 
-/// Creates a network namespace in a new user namespace. Only call this from a namespace thread, because it blocks the
-/// thread's signals.
+/// Creates a network namespace in a new user namespace. Only call this from a namespace thread,
+/// because it blocks the thread's signals.
 ///
-/// Creating a user namespace requires a single-threaded process, so a child process does it. The child never blocks and
-/// shares the file descriptor table instead of copying it, so killing the daemon cannot leave behind a process that
-/// holds the daemon's locks and ports.
+/// Creating a user namespace requires a single-threaded process, so a child process does it. The
+/// child never blocks and shares the file descriptor table instead of copying it, so killing the
+/// daemon cannot leave behind a process that holds the daemon's locks and ports.
 pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
@@ -41,13 +41,13 @@ pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     let top = stack.as_mut_ptr_range().end;
     let argument = std::ptr::from_mut(&mut args);
 
-    // Save the dumpable flag to restore it later: the kernel clears it for the shared address space when the child
-    // changes its user ID.
+    // Save the dumpable flag to restore it later: the kernel clears it for the shared address space
+    // when the child changes its user ID.
     let dumpable = nix::sys::prctl::get_dumpable()?;
 
     let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_VFORK;
-    // SAFETY: with `CLONE_VFORK`, the call returns only after the child has exited and no longer uses the stack, the
-    // argument or this thread's thread-local data.
+    // SAFETY: with `CLONE_VFORK`, the call returns only after the child has exited and no longer
+    // uses the stack, the argument or this thread's thread-local data.
     let pid = unsafe { libc::clone(child_main, top.cast(), flags, argument.cast()) };
     let guard = ChildGuard { pid: Pid::from_raw(Errno::result(pid)?), dumpable };
     // SAFETY: the child opened the descriptor in the shared file table, and it has no other owner.
@@ -69,7 +69,8 @@ struct ChildArgs {
     netns_fd: Result<RawFd, Errno>,
 }
 
-/// The exited child that created the user namespace. Its ID maps remain accessible under `/proc` until it is reaped.
+/// The exited child that created the user namespace. Its ID maps remain accessible under `/proc`
+/// until it is reaped.
 struct ChildGuard {
     pid: Pid,
     /// Original dumpable flag of this process.
@@ -84,11 +85,12 @@ impl Drop for ChildGuard {
     }
 }
 
-/// Creates the namespaces as their owner. The kernel charges processes, inotify instances and namespaces to the owner, so
-/// their per-user limits apply per container, even if containers share IDs.
+/// Creates the namespaces as their owner. The kernel charges processes, inotify instances and
+/// namespaces to the owner, so their per-user limits apply per container, even if containers share
+/// IDs.
 extern "C" fn child_main(args: *mut c_void) -> c_int {
-    // SAFETY: the caller passes a valid `ChildArgs` and does not access it until this process exits. All other arguments
-    // are integers or a static string.
+    // SAFETY: the caller passes a valid `ChildArgs` and does not access it until this process
+    // exits. All other arguments are integers or a static string.
     unsafe {
         let args = &mut *args.cast::<ChildArgs>();
         let owner = args.owner;
@@ -125,7 +127,8 @@ mod tests {
         let lines = vec![[0, owner, 1 << 16]];
         let userns = NewUserns { owner, mappings: IdMappings { uids: lines.clone(), gids: lines } };
         while create(&userns).is_ok() && progress.write_all(b".").is_ok() {}
-        // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked test.
+        // SAFETY: `_exit` takes an integer and runs no destructors or exit handlers of the forked
+        // test.
         unsafe { libc::_exit(1) }
     }
 
@@ -135,7 +138,8 @@ mod tests {
         for round in 1..=20 {
             let (mut parent_socket, child_socket) = UnixStream::pair().unwrap();
             parent_socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-            // SAFETY: the child only takes the allocator lock, which the C library resets after `fork`.
+            // SAFETY: the child only takes the allocator lock, which the C library resets after
+            // `fork`.
             let daemon = match unsafe { fork() }.unwrap() {
                 ForkResult::Child => create_forever(child_socket),
                 ForkResult::Parent { child } => child,

@@ -27,7 +27,8 @@ const DELETE_OBJECT: u16 = nftables_message_type(libc::NFT_MSG_DELOBJ);
 
 /// Maximum set elements per message, well below the limit of the 16-bit attribute length.
 const ELEMENTS_PER_MESSAGE: usize = 400;
-/// User data in libnftnl's type-length-value format that marks set keys as host byte order for `nft list`.
+/// User data in libnftnl's type-length-value format that marks set keys as host byte order for
+/// `nft list`.
 const HOST_BYTE_ORDER: [u8; 6] = [0, 4, 1, 0, 0, 0];
 
 /// Attachment point of a base chain.
@@ -122,8 +123,8 @@ impl Batch {
         self.new_table();
     }
 
-    /// Creates the table if it does not exist. Cheaper than [`Batch::reset_table`]: after a deletion, closing a socket
-    /// in the namespace blocks until no CPU uses the deleted rules.
+    /// Creates the table if it does not exist. Cheaper than [`Batch::reset_table`]: after a
+    /// deletion, closing a socket in the namespace blocks until no CPU uses the deleted rules.
     pub fn new_table(&mut self) {
         self.push(NEW_TABLE, NLM_F_CREATE, |body| body.string(NFTA_TABLE_NAME, TABLE));
     }
@@ -202,7 +203,8 @@ impl Batch {
         self.new_set(name, key, data, 0);
     }
 
-    /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for [`Rule::dnat_to_indexed`].
+    /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for
+    /// [`Rule::dnat_to_indexed`].
     pub fn add_indexed_map(&mut self, addresses: &[Ipv4Addr]) -> u32 {
         let addresses: Vec<_> = addresses.iter().map(|address| address.octets().to_vec()).collect();
         self.add_indexed_map_with_type(IPV4_ADDR, &addresses)

@@ -1,5 +1,5 @@
-//! Connection tracking entries (flows) in one namespace. After a flow is deleted, its next packet creates a new flow
-//! using the current rules.
+//! Connection tracking entries (flows) in one namespace. After a flow is deleted, its next packet
+//! creates a new flow using the current rules.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -37,11 +37,13 @@ pub(crate) struct Flow {
     pub reply: Tuple,
     /// Whether the flow is an [`InFlightFlow`].
     is_in_flight: bool,
-    /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client can reuse its port between
-    /// the dump and the deletion. The new flow then has the same original tuple, but its reply tuple names another backend.
+    /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client
+    /// can reuse its port between the dump and the deletion. The new flow then has the same
+    /// original tuple, but its reply tuple names another backend.
     key: Vec<u8>,
-    /// Hash of the original tuple and the entry's address in memory. It does not identify the flow on its own, because the
-    /// kernel usually allocates a new entry at the address of the one that it replaces.
+    /// Hash of the original tuple and the entry's address in memory. It does not identify the flow
+    /// on its own, because the kernel usually allocates a new entry at the address of the one that
+    /// it replaces.
     id: Vec<u8>,
 }
 
@@ -60,8 +62,8 @@ pub struct InFlightFlow {
     pub server: SocketAddrV4,
 }
 
-/// Handle to the conntrack table of one namespace. The socket is kept open because closing it after a rule deletion
-/// blocks for about 20 ms, until no CPU uses the deleted rules.
+/// Handle to the conntrack table of one namespace. The socket is kept open because closing it after
+/// a rule deletion blocks for about 20 ms, until no CPU uses the deleted rules.
 #[derive(Clone, Debug)]
 pub(crate) struct ConntrackTable(Arc<Mutex<Socket>>);
 
@@ -157,7 +159,8 @@ fn delete_matching(
     Ok(deleted)
 }
 
-/// Returns the number of flows in the namespace. This reads a kernel counter, whereas a dump scans the flows of all namespaces.
+/// Returns the number of flows in the namespace. This reads a kernel counter, whereas a dump scans
+/// the flows of all namespaces.
 fn count_flows(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
     request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY_FAMILY, 0), |_| {});

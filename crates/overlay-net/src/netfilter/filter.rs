@@ -1,4 +1,5 @@
-//! A model of the host's third-party filter tables, which belong to a firewall or another container daemon.
+//! A model of the host's third-party filter tables, which belong to a firewall or another container
+//! daemon.
 //!
 //! - [`nftables`], [`legacy`]: read the tables of the two kernel backends.
 //! - `extension`: `iptables` match extensions, which occur in both backends.

@@ -1,5 +1,5 @@
-//! Snapshot of this crate's table as reported by the kernel, with one digest per object. Comparing two snapshots reveals
-//! the objects changed by other processes.
+//! Snapshot of this crate's table as reported by the kernel, with one digest per object. Comparing
+//! two snapshots reveals the objects changed by other processes.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -28,7 +28,8 @@ struct ObjectType {
     label: &'static str,
     /// Attribute that contains the object name.
     name: u16,
-    /// Attribute that contains the reference count. Excluded from the digest because it changes with other objects.
+    /// Attribute that contains the reference count. Excluded from the digest because it changes
+    /// with other objects.
     use_count: Option<u16>,
 }
 

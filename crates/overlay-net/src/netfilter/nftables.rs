@@ -19,15 +19,16 @@ const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
 /// An nftables connection for one namespace, with the state of the last committed transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Nftables {
-    // Locked from sending a request until the complete response is read, so that the response to a canceled caller is
-    // never delivered to the next caller.
+    // Locked from sending a request until the complete response is read, so that the response to a
+    // canceled caller is never delivered to the next caller.
     socket: Arc<Mutex<Socket>>,
     committed: Option<CommitState>,
 }
 
 #[derive(Clone, Debug)]
 struct CommitState {
-    /// Ruleset generation of the namespace. The kernel increments it for every transaction by any process.
+    /// Ruleset generation of the namespace. The kernel increments it for every transaction by any
+    /// process.
     generation: u32,
     /// Table contents, read lazily by [`Nftables::capture_inventory`].
     inventory: Option<Inventory>,
@@ -49,8 +50,8 @@ impl Nftables {
         Ok(Self { socket, committed: None })
     }
 
-    /// Returns whether the table has a snapshot and no transaction has been committed since. The kernel responds to the
-    /// request without waiting for a lock.
+    /// Returns whether the table has a snapshot and no transaction has been committed since. The
+    /// kernel responds to the request without waiting for a lock.
     pub fn is_unchanged(&self) -> bool {
         let Some(committed @ CommitState { inventory: Some(_), .. }) = &self.committed else {
             return false;
@@ -59,11 +60,13 @@ impl Nftables {
         read_generation(&socket).is_ok_and(|current| current == committed.generation)
     }
 
-    /// Compares the table with the last commit. Requires only one request if the ruleset generation is unchanged.
+    /// Compares the table with the last commit. Requires only one request if the ruleset generation
+    /// is unchanged.
     pub async fn check_table(&mut self) -> Result<TableState> {
         let Some(committed) = &self.committed else { return Ok(TableState::Unknown) };
 
-        // The kernel reads the generation without taking a lock, so the common case needs no blocking thread.
+        // The kernel reads the generation without taking a lock, so the common case needs no
+        // blocking thread.
         let generation = self.socket.try_lock().and_then(|socket| read_generation(&socket).ok());
         if generation == Some(committed.generation) {
             return Ok(TableState::Unchanged);
@@ -97,7 +100,8 @@ impl Nftables {
         Ok(())
     }
 
-    /// Commits a transaction. On failure, the table is unchanged, but the next check reports [`TableState::Unknown`].
+    /// Commits a transaction. On failure, the table is unchanged, but the next check reports
+    /// [`TableState::Unknown`].
     pub async fn commit(&mut self, batch: Batch, operation: impl Fn() -> String) -> Result<()> {
         self.committed = None;
         let socket = Arc::clone(&self.socket);

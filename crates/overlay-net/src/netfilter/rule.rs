@@ -1,4 +1,5 @@
-//! Encodes a rule as a sequence of nftables expressions that pass values through 4-byte registers. Method names follow nft(8).
+//! Encodes a rule as a sequence of nftables expressions that pass values through 4-byte registers.
+//! Method names follow nft(8).
 
 mod conntrack;
 mod expression;
@@ -114,7 +115,8 @@ impl Rule {
         })
     }
 
-    /// Matches packets sent by a process in this namespace. Kernel-generated packets have no user ID.
+    /// Matches packets sent by a process in this namespace. Kernel-generated packets have no user
+    /// ID.
     pub fn sent_by_process(self) -> Self {
         self.meta(libc::NFT_META_SKUID, 0).not_equals(&NO_USER.to_ne_bytes())
     }
@@ -198,7 +200,8 @@ impl Rule {
         self.lookup(map, None, Some(FIRST_REGISTER))
     }
 
-    /// Translates the destination to the loaded address and, if `has_port` is set, the port in the next register.
+    /// Translates the destination to the loaded address and, if `has_port` is set, the port in the
+    /// next register.
     pub fn dnat_to_loaded(self, has_port: bool) -> Self {
         self.nat(libc::NFT_NAT_DNAT, has_port)
     }

@@ -144,7 +144,8 @@ pub const NFTA_FIB_F_SADDR: u32 = 1 << 0;
 pub const NFTA_FIB_F_DADDR: u32 = 1 << 1;
 pub const NFTA_FIB_F_IIF: u32 = 1 << 3;
 
-// Connection tracking: linux/netfilter/nfnetlink_conntrack.h, nfnetlink_cttimeout.h and nf_conntrack_common.h.
+// Connection tracking: linux/netfilter/nfnetlink_conntrack.h, nfnetlink_cttimeout.h and
+// nf_conntrack_common.h.
 pub const IPCTNL_MSG_CT_GET: c_int = 1;
 pub const IPCTNL_MSG_CT_DELETE: c_int = 2;
 pub const IPCTNL_MSG_CT_GET_STATS: c_int = 5;

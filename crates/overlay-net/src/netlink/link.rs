@@ -1,5 +1,5 @@
-//! Manages the links, addresses and routes of a network namespace over a netlink connection opened in that namespace.
-//! All operations are idempotent.
+//! Manages the links, addresses and routes of a network namespace over a netlink connection opened
+//! in that namespace. All operations are idempotent.
 
 mod batch;
 mod ipv6;
@@ -38,8 +38,8 @@ use crate::kernel::netns::NetNs;
 /// Maximum length of a link name, in bytes.
 pub const NAME_MAX: usize = 15;
 
-/// Maximum number of link readiness polls (2 s in total). The kernel's link watcher normally runs immediately, but can
-/// be delayed under heavy load.
+/// Maximum number of link readiness polls (2 s in total). The kernel's link watcher normally runs
+/// immediately, but can be delayed under heavy load.
 const READY_MAX_ATTEMPTS: u32 = 2000;
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -78,7 +78,8 @@ pub struct Link {
     pub(crate) is_managed: bool,
 }
 
-/// Configuration of a veth pair. The local end is created in the [`Links`] namespace and the peer in `peer_ns`.
+/// Configuration of a veth pair. The local end is created in the [`Links`] namespace and the peer
+/// in `peer_ns`.
 #[derive(Clone, Debug)]
 pub struct Veth<'a> {
     /// Name of the local end.
@@ -109,7 +110,8 @@ pub(crate) struct Vxlan {
 }
 
 impl Links {
-    /// Opens a netlink connection in `ns`. Must be called from a tokio runtime, which drives the connection.
+    /// Opens a netlink connection in `ns`. Must be called from a tokio runtime, which drives the
+    /// connection.
     pub async fn open(ns: &NetNs) -> Result<Self> {
         let runtime = tokio::runtime::Handle::current();
         let connect = ns.run(move || {
@@ -171,8 +173,8 @@ impl Links {
         self.modify(message, || format!("configure link {name}")).await
     }
 
-    /// Waits until a link is operationally up. A veth end that was brought up before its peer drops packets until the
-    /// kernel's link watcher has run.
+    /// Waits until a link is operationally up. A veth end that was brought up before its peer drops
+    /// packets until the kernel's link watcher has run.
     pub async fn wait_ready(&self, name: &str) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
             if self.find(name).await?.is_some_and(|link| link.ready) {
@@ -194,11 +196,12 @@ impl Links {
         self.index(name).await
     }
 
-    /// Creates a veth pair, replacing any existing link with the local end's name. Returns the index of the local end.
+    /// Creates a veth pair, replacing any existing link with the local end's name. Returns the
+    /// index of the local end.
     ///
-    /// Only the local end is brought up, because the kernel cannot bring up the peer before the pair is complete. The
-    /// caller must bring the peer up in its namespace and then call [`Links::wait_ready`] for the local end. Otherwise
-    /// the first packets are dropped.
+    /// Only the local end is brought up, because the kernel cannot bring up the peer before the
+    /// pair is complete. The caller must bring the peer up in its namespace and then call
+    /// [`Links::wait_ready`] for the local end. Otherwise the first packets are dropped.
     pub async fn add_veth(&self, veth: &Veth<'_>) -> Result<u32> {
         validate_name(veth.name)?;
         validate_name(veth.peer)?;
@@ -214,8 +217,8 @@ impl Links {
         self.index(veth.name).await
     }
 
-    /// Creates a VXLAN device in the `target` namespace. Fails if the name already exists in `target`, or if the VNI is
-    /// already in use on the same port in this namespace.
+    /// Creates a VXLAN device in the `target` namespace. Fails if the name already exists in
+    /// `target`, or if the VNI is already in use on the same port in this namespace.
     pub(crate) async fn add_vxlan(
         &self,
         name: &str,
@@ -234,7 +237,8 @@ impl Links {
         self.add(message.build(), operation).await
     }
 
-    /// Deletes a link if it exists. The system call blocks for about 40 ms, so it runs on its own thread and socket.
+    /// Deletes a link if it exists. The system call blocks for about 40 ms, so it runs on its own
+    /// thread and socket.
     pub async fn delete(&self, name: &str) -> Result<()> {
         let Some(link) = self.find(name).await? else { return Ok(()) };
         let batch = Batch::default().delete_by_index(link.index);
@@ -251,8 +255,8 @@ impl Links {
         self.add_address_by_index(index, address, prefix_len, false).await
     }
 
-    /// Like [`Links::add_address`], but takes a link index. If `no_prefix_route` is set, the kernel does not add a route
-    /// to the address's subnet.
+    /// Like [`Links::add_address`], but takes a link index. If `no_prefix_route` is set, the kernel
+    /// does not add a route to the address's subnet.
     pub(crate) async fn add_address_by_index(
         &self,
         index: u32,
@@ -264,7 +268,8 @@ impl Links {
         if no_prefix_route {
             let mut flags = AddressFlags::Noprefixroute;
             if address.is_ipv6() {
-                // The managers allocate unique addresses, so duplicate address detection is unnecessary.
+                // The managers allocate unique addresses, so duplicate address detection is
+                // unnecessary.
                 flags |= AddressFlags::Nodad;
             }
             request.message_mut().attributes.push(AddressAttribute::Flags(flags));
@@ -409,8 +414,8 @@ impl Veth<'_> {
     }
 }
 
-/// Requests the one queue per direction that a veth uses. By default, the kernel creates a queue for each CPU and then removes
-/// all but one, which waits for an RCU grace period.
+/// Requests the one queue per direction that a veth uses. By default, the kernel creates a queue
+/// for each CPU and then removes all but one, which waits for an RCU grace period.
 fn with_single_queue<T>(builder: LinkMessageBuilder<T>) -> LinkMessageBuilder<T> {
     let builder = builder.append_extra_attribute(LinkAttribute::NumTxQueues(1));
     builder.append_extra_attribute(LinkAttribute::NumRxQueues(1))

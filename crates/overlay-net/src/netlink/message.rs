@@ -1,5 +1,5 @@
-//! Generic netlink message encoding, decoding and socket I/O. Used where the netlink library lacks support (netfilter)
-//! or is too slow (thousands of routes).
+//! Generic netlink message encoding, decoding and socket I/O. Used where the netlink library lacks
+//! support (netfilter) or is too slow (thousands of routes).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -23,8 +23,8 @@ const FLAGS_OFFSET: usize = 6;
 const SEQUENCE_OFFSET: usize = 8;
 /// Size of `struct nfgenmsg`, which follows the netlink header in netfilter messages.
 const NETFILTER_HEADER_LEN: usize = 4;
-/// Socket send buffer size in bytes. An nftables transaction must fit in a single datagram; this is enough for about
-/// 20,000 services.
+/// Socket send buffer size in bytes. An nftables transaction must fit in a single datagram; this is
+/// enough for about 20,000 services.
 const SEND_BUFFER_SIZE: usize = 32 << 20;
 /// Receive buffer size in bytes. The kernel sends dumps in chunks of at most 32 KiB.
 const RECV_BUFFER_SIZE: usize = 64 << 10;
@@ -38,7 +38,8 @@ pub(crate) struct Buffer(Vec<u8>);
 pub(crate) struct Socket(OwnedFd);
 
 impl Buffer {
-    /// Appends a netfilter message. `header` contains the family and resource ID, and `body` writes the attributes.
+    /// Appends a netfilter message. `header` contains the family and resource ID, and `body` writes
+    /// the attributes.
     pub fn netfilter_message(
         &mut self,
         kind: u16,
@@ -77,7 +78,8 @@ impl Buffer {
         self.0[length_offset..length_offset + 4].copy_from_slice(&length.to_ne_bytes());
     }
 
-    /// Sets the sequence number of the message at offset `start` and requests an acknowledgment for it.
+    /// Sets the sequence number of the message at offset `start` and requests an acknowledgment for
+    /// it.
     pub fn request_ack(&mut self, start: usize, sequence: u32) {
         let flags_offset = start + FLAGS_OFFSET;
         let old_flags = u16::from_ne_bytes([self.0[flags_offset], self.0[flags_offset + 1]]);
@@ -159,8 +161,9 @@ impl Socket {
         Ok(())
     }
 
-    /// Receives messages until the request with sequence number `last` completes, and passes each message body to
-    /// `callback`. Returns the first error that the kernel reported for any request.
+    /// Receives messages until the request with sequence number `last` completes, and passes each
+    /// message body to `callback`. Returns the first error that the kernel reported for any
+    /// request.
     pub fn receive(&self, last: u32, mut callback: impl FnMut(&[u8])) -> io::Result<()> {
         let mut first_error = None;
         let mut buffer = vec![0; RECV_BUFFER_SIZE];
@@ -193,7 +196,8 @@ impl Socket {
         }
     }
 
-    /// Sends a netfilter request and returns the attributes of the response, or an empty vector if there is no response.
+    /// Sends a netfilter request and returns the attributes of the response, or an empty vector if
+    /// there is no response.
     pub fn query(&self, request: &Buffer, sequence: u32) -> io::Result<Vec<u8>> {
         let mut response = Vec::new();
         self.send(request)?;

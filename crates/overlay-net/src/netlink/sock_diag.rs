@@ -1,5 +1,6 @@
-//! Lists the TCP and UDP sockets in the calling thread's namespace using sock_diag(7). Reading `/proc/net` is slower (up
-//! to 100 times for listening sockets) because it iterates over every connection on the machine.
+//! Lists the TCP and UDP sockets in the calling thread's namespace using sock_diag(7). Reading
+//! `/proc/net` is slower (up to 100 times for listening sockets) because it iterates over every
+//! connection on the machine.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -64,8 +65,8 @@ pub struct TcpSocket {
     /// Address of the peer. Unspecified for listening sockets.
     pub remote: SocketAddr,
     pub state: TcpState,
-    /// Bytes that the application has not read yet, including one for a received FIN. Has a different meaning for
-    /// listening sockets.
+    /// Bytes that the application has not read yet, including one for a received FIN. Has a
+    /// different meaning for listening sockets.
     pub unread_bytes: u32,
     /// Bytes that the peer has not acknowledged yet. Has a different meaning for listening sockets.
     pub unacked_bytes: u32,

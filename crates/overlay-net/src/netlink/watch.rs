@@ -12,7 +12,8 @@ use nix::sys::socket::{
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 
-/// Receive buffer size in bytes. Notifications are not parsed, and an overflow also indicates a change.
+/// Receive buffer size in bytes. Notifications are not parsed, and an overflow also indicates a
+/// change.
 const RECV_BUFFER_SIZE: usize = 2048;
 /// Maximum number of notifications discarded per check. More than the receive buffer holds.
 const MAX_NOTIFICATIONS: usize = 32;
@@ -42,8 +43,8 @@ impl Groups {
     }
 }
 
-/// Validity of the last read of a namespace. Notifications wake no thread: they are queued until the next check. The
-/// socket keeps the namespace alive.
+/// Validity of the last read of a namespace. Notifications wake no thread: they are queued until
+/// the next check. The socket keeps the namespace alive.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     socket: Option<OwnedFd>,
@@ -71,7 +72,8 @@ impl Watch {
         self.read_at = None;
     }
 
-    /// Returns whether the last read is younger than `max_age` and no change has been notified since it began. Does not block.
+    /// Returns whether the last read is younger than `max_age` and no change has been notified
+    /// since it began. Does not block.
     pub fn is_current(&mut self, max_age: Duration) -> bool {
         if self.socket.as_ref().is_some_and(discard_notifications) {
             self.invalidate();
@@ -88,7 +90,8 @@ fn subscribe(groups: Groups) -> nix::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Empties the receive buffer. Returns whether it had a notification or an error, such as an overflow.
+/// Empties the receive buffer. Returns whether it had a notification or an error, such as an
+/// overflow.
 fn discard_notifications(socket: &OwnedFd) -> bool {
     let mut was_notified = false;
     for _ in 0..MAX_NOTIFICATIONS {

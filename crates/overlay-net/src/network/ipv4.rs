@@ -19,8 +19,8 @@ pub(super) struct Ipv4Routing {
 }
 
 impl Ipv4Routing {
-    /// Computes the desired routing for `table`. A local container takes precedence over a stale table entry that
-    /// assigns its address to another node.
+    /// Computes the desired routing for `table`. A local container takes precedence over a stale
+    /// table entry that assigns its address to another node.
     pub fn desired(table: &NetworkTable, interfaces: &Interfaces) -> Self {
         let mut desired = Self::default();
 
@@ -56,7 +56,8 @@ impl Ipv4Routing {
             self.routes.insert(Ipv4Net::from(address), Route::Link { link });
         }
 
-        // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
+        // There may be many endpoints. Collecting sorts them once, which is faster than individual
+        // inserts.
         let mut routes: BTreeMap<_, _> = table
             .endpoints
             .iter()

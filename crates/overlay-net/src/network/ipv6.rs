@@ -1,6 +1,6 @@
-//! IPv6 addresses, routes and neighbor entries of a network. These mirror the IPv4 state, with addresses derived from
-//! the IPv4 addresses. All neighbor entries are static, so neighbor discovery and duplicate address detection are not
-//! used.
+//! IPv6 addresses, routes and neighbor entries of a network. These mirror the IPv4 state, with
+//! addresses derived from the IPv4 addresses. All neighbor entries are static, so neighbor
+//! discovery and duplicate address detection are not used.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -47,7 +47,8 @@ impl Ipv6Routing {
             self.routes.insert(Ipv6Net::from(address), Route6::Link { link });
         }
 
-        // There may be many endpoints. Collecting sorts them once, which is faster than individual inserts.
+        // There may be many endpoints. Collecting sorts them once, which is faster than individual
+        // inserts.
         let mut routes: BTreeMap<_, _> = table
             .endpoints
             .iter()

@@ -1,6 +1,6 @@
-//! Computes the policy routes of the ingress network. Replies are marked with their connection's conntrack zone and
-//! routed back to the node or host that forwarded the request, regardless of the client address. The zones are assigned
-//! by the rules in `crate::rules::network::ingress`.
+//! Computes the policy routes of the ingress network. Replies are marked with their connection's
+//! conntrack zone and routed back to the node or host that forwarded the request, regardless of the
+//! client address. The zones are assigned by the rules in `crate::rules::network::ingress`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -11,8 +11,8 @@ use crate::netlink::link::{Mac, PolicyRoutes, Route, Selector};
 use crate::rules::network::UPLINK_ZONE;
 use crate::table::NetworkTable;
 
-/// Returns the conntrack zone of a node: the offset of its address within the network's concatenated subnets. The zone
-/// does not change when a subnet is added.
+/// Returns the conntrack zone of a node: the offset of its address within the network's
+/// concatenated subnets. The zone does not change when a subnet is added.
 fn node_zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
     let mut offset = 0;
     for subnet in table.subnets() {
@@ -26,7 +26,8 @@ fn node_zone(table: &NetworkTable, node: Ipv4Addr) -> u16 {
     offset as u16
 }
 
-/// Returns the zones of the other nodes, keyed by MAC address. Empty except for the ingress network.
+/// Returns the zones of the other nodes, keyed by MAC address. Empty except for the ingress
+/// network.
 pub(crate) fn conntrack_zones(table: &NetworkTable) -> BTreeMap<Mac, u16> {
     if !table.ingress {
         return BTreeMap::new();

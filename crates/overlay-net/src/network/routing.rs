@@ -1,7 +1,9 @@
-//! Routing state of a network's namespace: routes, neighbor entries, forwarding entries and policy routes.
+//! Routing state of a network's namespace: routes, neighbor entries, forwarding entries and policy
+//! routes.
 //!
-//! The desired state is derived from the network table. The current state is read from the kernel, or cached from the
-//! last update if that update succeeded. The same reconciliation steps apply in both cases.
+//! The desired state is derived from the network table. The current state is read from the kernel,
+//! or cached from the last update if that update succeeded. The same reconciliation steps apply in
+//! both cases.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -80,7 +82,8 @@ impl Network {
         interfaces.containers.insert(address, local_link);
     }
 
-    /// Updates the cached state after a container was detached. The kernel deletes its routes together with the interface.
+    /// Updates the cached state after a container was detached. The kernel deletes its routes
+    /// together with the interface.
     pub fn record_detached(&mut self, address: Ipv4Addr) {
         let Some(KernelState { interfaces, routing }) = &mut self.kernel_state else { return };
         let local_link = interfaces.containers.remove(&address);
@@ -131,10 +134,12 @@ impl Network {
         Ok(())
     }
 
-    /// Removes superseded state: first the conntrack entries of removed endpoints, then their routes.
+    /// Removes superseded state: first the conntrack entries of removed endpoints, then their
+    /// routes.
     ///
-    /// The rules must already have stopped selecting these endpoints. In any other order, a connection that is being
-    /// established would find no route and be rejected even though other backends are available.
+    /// The rules must already have stopped selecting these endpoints. In any other order, a
+    /// connection that is being established would find no route and be rejected even though other
+    /// backends are available.
     pub async fn remove_replaced(
         &self,
         old: ReplacedState,

@@ -86,8 +86,9 @@ fn ingress_services(
     services
 }
 
-/// Assigns each published port an intermediate port on the ingress network's end of the uplink. The uplink port equals
-/// the published port, unless the same number is also published on another host address.
+/// Assigns each published port an intermediate port on the ingress network's end of the uplink. The
+/// uplink port equals the published port, unless the same number is also published on another host
+/// address.
 pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u16)> {
     let mut used: BTreeSet<(Protocol, u16)> =
         ports.iter().map(|port| (port.protocol, port.published)).collect();

@@ -1,5 +1,6 @@
-//! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes, and for the path to
-//! external networks. Results are cached until the host changes, because every network needs them.
+//! MTU discovery for the underlay, the host network that carries tunnel traffic between nodes, and
+//! for the path to external networks. Results are cached until the host changes, because every
+//! network needs them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,7 +15,8 @@ use crate::netlink::link::{Link, Links};
 use crate::netlink::watch::{Groups, Watch};
 use crate::table::{NetworkTable, Peer};
 
-/// Lifetime of the cache, unless the kernel notifies a change. It does not notify the path MTUs that it learns.
+/// Lifetime of the cache, unless the kernel notifies a change. It does not notify the path MTUs
+/// that it learns.
 const CACHE_TTL: Duration = Duration::from_secs(30);
 /// MTU assumed for a link without a meaningful limit.
 const ETHERNET_MTU: u32 = 1500;
@@ -24,8 +26,8 @@ const LOOPBACK_MTU_THRESHOLD: u32 = 65_000;
 const MIN_MTU: u32 = 576;
 /// The kernel disables IPv6 on a link with a smaller MTU.
 const MIN_IPV6_MTU: u32 = 1280;
-/// Addresses whose routes stand for the path to external networks (RFC 5737). No packets are sent to them. A route lookup
-/// follows policy routing rules and split default routes, which VPNs use.
+/// Addresses whose routes stand for the path to external networks (RFC 5737). No packets are sent
+/// to them. A route lookup follows policy routing rules and split default routes, which VPNs use.
 const EXTERNAL_ADDRESSES: [Ipv4Addr; 2] =
     [Ipv4Addr::new(198, 51, 100, 1), Ipv4Addr::new(203, 0, 113, 1)];
 
@@ -107,8 +109,9 @@ impl Underlay {
         Ok(cache.interfaces.clone())
     }
 
-    /// Returns the MTU of the path to external networks if it must limit the containers of a network whose MTU is `mtu`.
-    /// An overlay network with jumbo frames keeps them for the traffic between its containers, and relies on MSS clamping.
+    /// Returns the MTU of the path to external networks if it must limit the containers of a
+    /// network whose MTU is `mtu`. An overlay network with jumbo frames keeps them for the traffic
+    /// between its containers, and relies on MSS clamping.
     pub async fn egress_limit(&self, table: &NetworkTable, mtu: u32) -> Option<u32> {
         let is_jumbo_overlay = table.vni != 0 && mtu > ETHERNET_MTU;
         let is_exempt = table.mtu.is_some() || table.internal || is_jumbo_overlay;
@@ -118,8 +121,8 @@ impl Underlay {
         (limit < mtu && !is_exempt).then_some(limit)
     }
 
-    /// Returns the container MTU for a network: the requested value, or the largest value that fits the routes to all
-    /// peers. Fails if the network is new and the requested value is too large.
+    /// Returns the container MTU for a network: the requested value, or the largest value that fits
+    /// the routes to all peers. Fails if the network is new and the requested value is too large.
     pub async fn container_mtu(
         &self,
         links: &Links,

@@ -1,4 +1,5 @@
-//! The veth pair that connects a container to a network, including the addresses and routes at both ends.
+//! The veth pair that connects a container to a network, including the addresses and routes at both
+//! ends.
 
 mod restore;
 
@@ -35,8 +36,9 @@ pub(crate) struct VethLink<'a> {
 }
 
 impl VethLink<'_> {
-    /// Creates the veth pair, replacing any left over from a crash. `router` is connected to the network's namespace and
-    /// `sandbox_ns` is the container's namespace. Returns the index of the network-side end.
+    /// Creates the veth pair, replacing any left over from a crash. `router` is connected to the
+    /// network's namespace and `sandbox_ns` is the container's namespace. Returns the index of the
+    /// network-side end.
     pub async fn create(&self, router: &Links, sandbox_ns: &NetNs) -> Result<u32> {
         // Run all steps on one thread, because container startup blocks on them. That thread needs
         // its own copy of the borrowed fields.
@@ -110,8 +112,8 @@ impl VethLink<'_> {
         Ok(())
     }
 
-    /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves the calling thread in
-    /// the sandbox's namespace.
+    /// Creates and configures the veth pair. Must be called in the network's namespace, and leaves
+    /// the calling thread in the sandbox's namespace.
     fn create_in_current_ns(&self, sandbox_ns: &NetNs) -> Result<u32> {
         let name = self.name();
         let operation =
@@ -170,8 +172,9 @@ impl VethLink<'_> {
         naming::veth(&self.network.id, self.sandbox_id)
     }
 
-    /// Configures the container-side end. All traffic, including traffic for the local subnet, is routed through the
-    /// gateway, so no address resolution is needed. Must be called in the sandbox's namespace.
+    /// Configures the container-side end. All traffic, including traffic for the local subnet, is
+    /// routed through the gateway, so no address resolution is needed. Must be called in the
+    /// sandbox's namespace.
     fn configure_container_end(&self, eth: &str) -> io::Result<()> {
         let link = if_nametoindex(eth)?;
         Batch::default()
@@ -182,7 +185,8 @@ impl VethLink<'_> {
             .open_and_commit()?;
 
         if self.network.ingress {
-            // Route replies through this link even if the client address overlaps another network of the container.
+            // Route replies through this link even if the client address overlaps another network
+            // of the container.
             let route = Some(self.via_gateway(link));
             link::set_policy_route_in_current_ns(Selector::Source(self.address), route)?;
         }
@@ -205,8 +209,8 @@ impl VethLink<'_> {
         Route::Via { gateway: self.network.gateway, link }
     }
 
-    /// Returns the container's routes through this link. The gateway route is first because the kernel rejects the
-    /// remaining routes without it.
+    /// Returns the container's routes through this link. The gateway route is first because the
+    /// kernel rejects the remaining routes without it.
     fn routes(&self, link: u32) -> Vec<(Ipv4Net, Route)> {
         let via_gateway = self.via_gateway(link);
         let mut routes = vec![(Ipv4Net::from(self.network.gateway), Route::Link { link })];
@@ -223,7 +227,8 @@ impl VethLink<'_> {
         container.set_routes(self.routes(link)).await
     }
 
-    /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default route is added.
+    /// Configures the IPv6 address and subnet routes of the container-side end. No IPv6 default
+    /// route is added.
     async fn configure_ipv6(&self, container: &Links, eth: &str, subnet: Ipv6Subnet) -> Result<()> {
         sysctl::write(container.ns(), sysctl::sandbox_link_ipv6(eth)).await?;
 

@@ -1,4 +1,5 @@
-//! Connects running containers to networks and disconnects them. Their remaining links keep their names and connections.
+//! Connects running containers to networks and disconnects them. Their remaining links keep their
+//! names and connections.
 
 use super::{NodeNet, SandboxState, State};
 use crate::error::{NetError, Result};
@@ -31,8 +32,8 @@ impl NodeNet {
             .collect()
     }
 
-    /// Detaches a sandbox from the networks that are not in `desired` and records the new attachments. The new links are
-    /// created later, when the sandbox is built.
+    /// Detaches a sandbox from the networks that are not in `desired` and records the new
+    /// attachments. The new links are created later, when the sandbox is built.
     pub(super) async fn update_attachments(
         &self,
         state: &mut State,
@@ -45,7 +46,8 @@ impl NodeNet {
         let mut added = desired;
         added.retain(|new| record.attachments().all(|current| current != new));
 
-        // If a previous update failed partway, the sandbox is not ready and the record must be saved again.
+        // If a previous update failed partway, the sandbox is not ready and the record must be
+        // saved again.
         if removed.is_empty() && added.is_empty() && *ready {
             return Ok(());
         }
@@ -68,8 +70,8 @@ impl NodeNet {
         self.inner.records.save_sandbox(&state.sandbox_mut(id)?.record).await
     }
 
-    /// Deletes an attachment's link and waits for the deletion (about 40 ms), so that the same link can be recreated
-    /// immediately.
+    /// Deletes an attachment's link and waits for the deletion (about 40 ms), so that the same link
+    /// can be recreated immediately.
     async fn detach(&self, state: &mut State, id: &str, attachment: &Attachment) -> Result<()> {
         let address = require_ipv4("address", attachment.address)?;
 

@@ -1,7 +1,8 @@
-//! Host configuration that networks depend on or must not conflict with: the data-path address and routes.
+//! Host configuration that networks depend on or must not conflict with: the data-path address and
+//! routes.
 //!
-//! If a network overlaps a subnet that the host has a route to, its containers cannot reach that subnet. Default routes
-//! and routes created by this crate are ignored.
+//! If a network overlaps a subnet that the host has a route to, its containers cannot reach that
+//! subnet. Default routes and routes created by this crate are ignored.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -21,9 +22,11 @@ use crate::uplink;
 const MAX_ROUTES_AGE: Duration = Duration::from_secs(60);
 /// Maximum number of reported subnets. The managers store this list for every node.
 const MAX_REPORTED_SUBNETS: usize = 256;
-/// Routes with a shorter prefix are treated as default routes, because VPNs often split the default route in two.
+/// Routes with a shorter prefix are treated as default routes, because VPNs often split the default
+/// route in two.
 const MIN_PREFIX_LEN: u8 = 8;
-/// Prefix lengths used to aggregate subnets if there are too many. The last one yields at most [`MAX_REPORTED_SUBNETS`] subnets.
+/// Prefix lengths used to aggregate subnets if there are too many. The last one yields at most
+/// [`MAX_REPORTED_SUBNETS`] subnets.
 const AGGREGATE_PREFIX_LENS: [u8; 5] = [24, 20, 16, 12, MIN_PREFIX_LEN];
 /// Loopback, link-local and multicast ranges, which are only meaningful on the host or its links.
 const LOCAL_RANGES: [Ipv4Net; 3] = [
@@ -33,10 +36,11 @@ const LOCAL_RANGES: [Ipv4Net; 3] = [
 ];
 
 impl NodeNet {
-    /// Returns the subnets that the host has routes to, sorted and non-overlapping. More than 256 subnets are aggregated
-    /// into fewer, larger ones.
+    /// Returns the subnets that the host has routes to, sorted and non-overlapping. More than 256
+    /// subnets are aggregated into fewer, larger ones.
     pub async fn host_routes(&self) -> Result<Vec<Ipv4Net>> {
-        // The netlink connection is shared, and the kernel serves only one dump request at a time on it.
+        // The netlink connection is shared, and the kernel serves only one dump request at a time
+        // on it.
         let mut state = self.inner.state.lock().await;
         let (watch, subnets) = &mut state.host_routes;
         if !watch.is_current(MAX_ROUTES_AGE) {
@@ -78,7 +82,8 @@ impl NodeNet {
     }
 }
 
-/// Like [`NodeNet::host_routes`], without opening the data plane. Includes the routes to existing node-local networks.
+/// Like [`NodeNet::host_routes`], without opening the data plane. Includes the routes to existing
+/// node-local networks.
 pub async fn read_host_routes() -> Result<Vec<Ipv4Net>> {
     let routes = tokio::task::spawn_blocking(link::list_host_routes).await?;
     Ok(summarize_routes(routes.context(|| "list host routes".to_owned())?.into_iter()))
@@ -110,7 +115,8 @@ fn widen(net: Ipv4Net, max_len: u8) -> Ipv4Net {
 /// Returns the subnets that are not contained in another subnet.
 fn outermost_subnets(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
     let mut result: Vec<Ipv4Net> = Vec::new();
-    // The set is sorted by address and then prefix length, so a subnet follows the one that contains it.
+    // The set is sorted by address and then prefix length, so a subnet follows the one that
+    // contains it.
     for net in nets {
         if result.last().is_none_or(|last| !last.contains(&net)) {
             result.push(net);

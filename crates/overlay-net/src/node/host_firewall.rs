@@ -12,9 +12,9 @@ use crate::table::Protocol;
 const MAX_SAMPLED_PEERS: usize = 8;
 
 impl NodeNet {
-    /// Returns the container and cluster traffic that the host's firewall drops, after any pending repair. `listen_addr`
-    /// is the node's TCP address for cluster management, and `client_ports` are the TCP ports on which it serves external
-    /// clients.
+    /// Returns the container and cluster traffic that the host's firewall drops, after any pending
+    /// repair. `listen_addr` is the node's TCP address for cluster management, and `client_ports`
+    /// are the TCP ports on which it serves external clients.
     pub async fn firewall_blocks(
         &self,
         listen_addr: Option<SocketAddr>,
@@ -31,12 +31,14 @@ impl NodeNet {
         self.find_blocks(false, &listeners).await
     }
 
-    /// Prepares the host's firewall for a container with published ports, and returns the chains that still drop its traffic.
+    /// Prepares the host's firewall for a container with published ports, and returns the chains
+    /// that still drop its traffic.
     pub async fn prepare_forwarding(&self) -> Result<Vec<FirewallBlock>> {
         self.find_blocks(true, &[]).await
     }
 
-    /// Adds the accept rules to the host's firewall if the node has networks, and otherwise removes them.
+    /// Adds the accept rules to the host's firewall if the node has networks, and otherwise removes
+    /// them.
     pub(super) async fn reconcile_firewall(&self) -> Result<Changes> {
         let mut firewall = self.inner.firewall.lock().await;
         firewall.reconcile(&self.forwarding().await?).await

@@ -58,7 +58,8 @@ fn udp_ports(rules: &HostRules) -> UdpPorts {
     ports
 }
 
-/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's previous target.
+/// Returns whether a flow predates the publication of a UDP port or is forwarded to the port's
+/// previous target.
 fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
     if flow.original.protocol != Protocol::Udp.number() {
         return false;
@@ -75,8 +76,9 @@ fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
 }
 
 impl State {
-    /// Maps the gateways of node-local networks to the host address that they stand for. With `reachable_only`, omits the
-    /// networks that overlap a host route, whose gateway addresses may belong to other machines.
+    /// Maps the gateways of node-local networks to the host address that they stand for. With
+    /// `reachable_only`, omits the networks that overlap a host route, whose gateway addresses may
+    /// belong to other machines.
     pub(super) fn gateway_aliases(&self, reachable_only: bool) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
         let mut aliases = BTreeMap::new();
         for record in self.networks.values().map(|network| &network.record) {

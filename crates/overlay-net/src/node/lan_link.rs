@@ -1,4 +1,5 @@
-//! The macvlan or ipvlan link that attaches a container to a LAN network. This crate's rules do not apply to its traffic.
+//! The macvlan or ipvlan link that attaches a container to a LAN network. This crate's rules do not
+//! apply to its traffic.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -65,8 +66,9 @@ impl State {
 }
 
 impl NodeNet {
-    /// Creates the links of the LAN attachments in `added`. Older links are left to the periodic repair, so that a
-    /// missing parent interface does not prevent a running container from being restored.
+    /// Creates the links of the LAN attachments in `added`. Older links are left to the periodic
+    /// repair, so that a missing parent interface does not prevent a running container from being
+    /// restored.
     pub(super) async fn connect_lan_links(
         &self,
         state: &State,
@@ -90,7 +92,8 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Restores a sandbox's LAN links and their configuration. `observed` is the current state of its namespace `ns`.
+    /// Restores a sandbox's LAN links and their configuration. `observed` is the current state of
+    /// its namespace `ns`.
     pub(super) async fn repair_lan_links(
         &self,
         state: &State,
@@ -119,8 +122,8 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Deletes the selected LAN links of a sandbox. A namespace is destroyed asynchronously, and until then its links
-    /// would prevent the next container from using the same IP or MAC address.
+    /// Deletes the selected LAN links of a sandbox. A namespace is destroyed asynchronously, and
+    /// until then its links would prevent the next container from using the same IP or MAC address.
     pub(super) async fn delete_lan_links(
         state: &State,
         record: &SandboxRecord,
@@ -169,14 +172,16 @@ impl NodeNet {
 }
 
 impl LanLink<'_> {
-    /// Returns the name under which the link is created, because the host may have an interface with the final name.
+    /// Returns the name under which the link is created, because the host may have an interface
+    /// with the final name.
     fn temporary_name(&self) -> String {
         naming::veth(&self.attachment.network_id, self.sandbox_id)
     }
 
     fn sysctls(&self) -> Vec<(String, String)> {
         let interface = &self.interface;
-        // Announce the address, which neighbors may have cached with the MAC address of its previous owner.
+        // Announce the address, which neighbors may have cached with the MAC address of its
+        // previous owner.
         let mut values = vec![(format!("ipv4/conf/{interface}/arp_notify"), "1".to_owned())];
         if self.network.ipv6.is_some() || self.attachment.extra.iter().any(IpAddr::is_ipv6) {
             values.push((format!("ipv6/conf/{interface}/disable_ipv6"), "0".to_owned()));

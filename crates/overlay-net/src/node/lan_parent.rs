@@ -1,5 +1,6 @@
-//! Parent interfaces of LAN networks. VLAN subinterfaces and dummy links are created on demand. Their alias marks them
-//! as managed, so an interface that the administrator created is never deleted.
+//! Parent interfaces of LAN networks. VLAN subinterfaces and dummy links are created on demand.
+//! Their alias marks them as managed, so an interface that the administrator created is never
+//! deleted.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use crate::lan::{LanKind, LanOptions, parse_vlan};
 use crate::netlink::link::Link;
 
 impl NodeNet {
-    /// Creates the parent interface of a LAN network if possible, and fails if it is missing otherwise.
+    /// Creates the parent interface of a LAN network if possible, and fails if it is missing
+    /// otherwise.
     pub async fn ensure_parent(&self, network_id: &str, options: &LanOptions) -> Result<()> {
         let _guard = self.inner.state.lock().await;
         self.find_or_create_parent(network_id, options).await.map(drop)
@@ -41,7 +43,8 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Returns the name of the parent interface once it is ready for a link of the sandbox `sandbox_id`.
+    /// Returns the name of the parent interface once it is ready for a link of the sandbox
+    /// `sandbox_id`.
     pub(super) async fn prepare_parent(
         &self,
         state: &State,
@@ -86,7 +89,8 @@ impl NodeNet {
         host.find(&name).await?.ok_or_else(|| missing(&name))
     }
 
-    /// Returns the base interface and the VLAN ID from which the missing interface `name` can be created.
+    /// Returns the base interface and the VLAN ID from which the missing interface `name` can be
+    /// created.
     async fn find_vlan_base(&self, name: &str) -> Result<(Link, u16)> {
         let (base, id) = parse_vlan(name)?.ok_or_else(|| missing(name))?;
         let link = self.inner.host.links.find(base).await?.ok_or_else(|| missing(base))?;

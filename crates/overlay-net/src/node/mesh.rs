@@ -13,23 +13,25 @@ use crate::table::{Peer, require_ipv4};
 use crate::tunnel::{LocalEndpoint, Mesh, TunnelKey, encrypted_port};
 
 impl NodeNet {
-    /// Sets the peer nodes and the shared cluster secrets. Overlay frames are accepted only from these peers.
+    /// Sets the peer nodes and the shared cluster secrets. Overlay frames are accepted only from
+    /// these peers.
     ///
-    /// Generates a new node key if there is a new secret, and returns the keys to distribute to the other nodes. Call
-    /// this periodically so that superseded keys are dropped.
+    /// Generates a new node key if there is a new secret, and returns the keys to distribute to the
+    /// other nodes. Call this periodically so that superseded keys are dropped.
     pub async fn set_mesh(&self, mesh: &Mesh) -> Result<Vec<TunnelKey>> {
         self.set_peer_addresses(mesh.peers.iter().map(|peer| peer.underlay).collect()).await?;
         self.inner.tunnel.set_mesh(self.inner.host.endpoint(), mesh, &self.inner.records).await
     }
 
-    /// Deletes this node's keys. A node that leaves and rejoins a cluster gets a new ID, and its peers briefly list both
-    /// IDs. The peers could not distinguish the two entries if the key were the same.
+    /// Deletes this node's keys. A node that leaves and rejoins a cluster gets a new ID, and its
+    /// peers briefly list both IDs. The peers could not distinguish the two entries if the key were
+    /// the same.
     pub async fn delete_keys(&self) -> Result<()> {
         self.inner.tunnel.delete_keys(&self.inner.records).await
     }
 
-    /// Changes the data-path address. `address` must be assigned to the host, or be a loopback address if the node is
-    /// not in a cluster. `vxlan_port` must be the same on all nodes.
+    /// Changes the data-path address. `address` must be assigned to the host, or be a loopback
+    /// address if the node is not in a cluster. `vxlan_port` must be the same on all nodes.
     pub async fn set_data_path(&self, address: IpAddr, vxlan_port: u16) -> Result<()> {
         let endpoint = LocalEndpoint { address: require_ipv4("data path", address)?, vxlan_port };
         let mut state = self.inner.state.lock().await;
@@ -45,7 +47,8 @@ impl NodeNet {
             state.peer_addresses = None;
         }
 
-        // The VXLAN devices still use the old address, so force the next apply to read them from the kernel.
+        // The VXLAN devices still use the old address, so force the next apply to read them from
+        // the kernel.
         for network in state.networks.values_mut() {
             network.kernel_state = None;
         }
@@ -63,8 +66,8 @@ impl NodeNet {
         self.set_host_rules(&mut state, &mut Changes::default()).await
     }
 
-    /// Returns the status of `swarmd-wireguard`, restarting it if it has exited. Returns `None` if this node has no
-    /// encrypted networks.
+    /// Returns the status of `swarmd-wireguard`, restarting it if it has exited. Returns `None` if
+    /// this node has no encrypted networks.
     pub async fn tunnel_status(&self) -> Result<Option<Status>> {
         self.inner.tunnel.status().await
     }
@@ -80,8 +83,8 @@ impl NodeNet {
         if encrypted { encrypted_port(vxlan_port) } else { vxlan_port }
     }
 
-    /// Probes the paths to the other nodes of an applied network and checks whether its packets are readable on the
-    /// wire. Takes about a second and does not disrupt traffic.
+    /// Probes the paths to the other nodes of an applied network and checks whether its packets are
+    /// readable on the wire. Takes about a second and does not disrupt traffic.
     pub async fn probe(&self, network_id: &str) -> Result<ProbeReport> {
         let state = self.inner.state.lock().await;
         let network = state.network(network_id)?;

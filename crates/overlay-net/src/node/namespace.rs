@@ -1,5 +1,5 @@
-//! Creates the network namespaces of new sandboxes. A namespace has no pin or record until a sandbox adopts it, so it
-//! is created without the node's lock and cannot outlive the daemon.
+//! Creates the network namespaces of new sandboxes. A namespace has no pin or record until a
+//! sandbox adopts it, so it is created without the node's lock and cannot outlive the daemon.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -18,7 +18,8 @@ use crate::kernel::user_namespace::NewUserns;
 
 /// Maximum number of namespaces that wait for a sandbox.
 pub(super) const MAX_SPARES: usize = 4;
-/// Maximum time that a namespace waits for a sandbox. Also limits the age of the sysctls that it has inherited from the host.
+/// Maximum time that a namespace waits for a sandbox. Also limits the age of the sysctls that it
+/// has inherited from the host.
 const SPARE_LIFETIME: Duration = Duration::from_secs(5);
 
 /// A namespace with the base configuration and no links except `lo`. It has never been used.
@@ -28,7 +29,8 @@ pub(super) struct NewNamespace {
     pub resolver_sockets: ResolverSockets,
 }
 
-/// The IDs of a sandbox's user namespace. They are reserved while this value exists, and then by the sandbox's record.
+/// The IDs of a sandbox's user namespace. They are reserved while this value exists, and then by
+/// the sandbox's record.
 #[derive(Debug)]
 pub(super) struct ReservedIds {
     /// First ID of the sandbox's own range.
@@ -39,12 +41,14 @@ pub(super) struct ReservedIds {
 /// Spare namespaces with their expiry times, oldest first.
 type Spares = VecDeque<(Instant, NewNamespace)>;
 
-/// Source of new namespaces. Creates one at a time, because creating a user namespace changes process-wide state.
+/// Source of new namespaces. Creates one at a time, because creating a user namespace changes
+/// process-wide state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NamespaceFactory(Arc<Mutex<Spares>>);
 
 impl NamespaceFactory {
-    /// Returns a namespace that is owned by a new user namespace if `userns` is set, and by the host otherwise.
+    /// Returns a namespace that is owned by a new user namespace if `userns` is set, and by the
+    /// host otherwise.
     pub async fn create(&self, userns: Option<NewUserns>) -> Result<NewNamespace> {
         let mut spares = Arc::clone(&self.0).lock_owned().await;
         if userns.is_none()
@@ -81,7 +85,8 @@ impl NamespaceFactory {
     }
 }
 
-/// Creates a namespace. The creating thread holds `guard`, so that canceling the caller does not release the lock early.
+/// Creates a namespace. The creating thread holds `guard`, so that canceling the caller does not
+/// release the lock early.
 async fn create_namespace(
     guard: OwnedMutexGuard<Spares>,
     userns: Option<NewUserns>,
@@ -98,8 +103,8 @@ impl ReservedIds {
 }
 
 impl NodeNet {
-    /// Creates a namespace in the background for a sandbox in the host's user namespace that is expected soon. The namespace is
-    /// destroyed if no sandbox adopts it within a few seconds.
+    /// Creates a namespace in the background for a sandbox in the host's user namespace that is
+    /// expected soon. The namespace is destroyed if no sandbox adopts it within a few seconds.
     pub fn prepare_namespace(&self) {
         let factory = self.inner.namespaces.clone();
         tokio::spawn(async move {

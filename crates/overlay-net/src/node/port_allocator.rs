@@ -9,7 +9,8 @@ use crate::port_range::PortRange;
 use crate::record::BoundPort;
 use crate::table::{HostPort, Protocol, require_ipv4};
 
-/// First uplink port tried for a number that is published on several host addresses. Above the default ephemeral range.
+/// First uplink port tried for a number that is published on several host addresses. Above the
+/// default ephemeral range.
 const FIRST_SPARE_PORT: u16 = 61_000;
 
 type PortNumber = (Protocol, u16);
@@ -30,7 +31,8 @@ pub(super) struct PortAllocator {
     uplink_ports: HashSet<PortNumber>,
     /// Number of spare uplink ports tried so far.
     spare_counts: HashMap<Protocol, u16>,
-    /// Last port taken from each range, so that mappings that share a range do not search it from the start.
+    /// Last port taken from each range, so that mappings that share a range do not search it from
+    /// the start.
     cursors: HashMap<RangeKey, u16>,
 }
 
@@ -129,7 +131,8 @@ impl PortAllocator {
         }
     }
 
-    /// Returns the intermediate port on the uplink, which only has to be unique per network and protocol.
+    /// Returns the intermediate port on the uplink, which only has to be unique per network and
+    /// protocol.
     fn uplink_port(&mut self, port: &HostPort) -> Result<u16> {
         let count = self.spare_counts.entry(port.protocol).or_default();
         let mut candidate = port.published;

@@ -1,5 +1,5 @@
-//! Reserves published host ports by binding sockets that never listen. Conflicting binds by other containers or host
-//! processes then fail, and the kernel can assign ephemeral ports.
+//! Reserves published host ports by binding sockets that never listen. Conflicting binds by other
+//! containers or host processes then fail, and the kernel can assign ephemeral ports.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -20,7 +20,8 @@ pub(crate) struct Reservation {
     _socket: OwnedFd,
 }
 
-/// Reserves a port in the calling thread's namespace. Fails with `EADDRINUSE` if the port is in use.
+/// Reserves a port in the calling thread's namespace. Fails with `EADDRINUSE` if the port is in
+/// use.
 pub(crate) fn reserve(
     address: Option<Ipv4Addr>,
     protocol: Protocol,

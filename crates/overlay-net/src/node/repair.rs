@@ -1,5 +1,6 @@
-//! Detects and corrects drift between the kernel and the last applied state. Drift can be caused by a crash, an operator
-//! or another process. Only the affected objects are modified, and periodic repairs read only the namespaces that changed.
+//! Detects and corrects drift between the kernel and the last applied state. Drift can be caused by
+//! a crash, an operator or another process. Only the affected objects are modified, and periodic
+//! repairs read only the namespaces that changed.
 
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::naming;
 use crate::netlink::link::Links;
 use crate::netlink::watch::Groups;
 
-/// Interval between repairs of an unchanged network or host. The kernel does not notify changes to most sysctls and to
-/// path MTUs.
+/// Interval between repairs of an unchanged network or host. The kernel does not notify changes to
+/// most sysctls and to path MTUs.
 const NETWORK_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between repairs of an unchanged sandbox.
 const SANDBOX_INTERVAL: Duration = Duration::from_secs(300);
@@ -46,8 +47,9 @@ impl Repair {
 }
 
 impl NodeNet {
-    /// Reverts external modifications to this node's networks, containers and rules. Returns an entry for each resource
-    /// that needed repair. Networks that have not been applied since startup are skipped.
+    /// Reverts external modifications to this node's networks, containers and rules. Returns an
+    /// entry for each resource that needed repair. Networks that have not been applied since
+    /// startup are skipped.
     pub async fn repair(&self) -> Vec<Repair> {
         let mut repairs = self.repair_networks().await;
         for id in self.sandbox_ids().await {
@@ -62,8 +64,8 @@ impl NodeNet {
         self.repair_due_networks(&DueRepairs { host: true, networks, sandboxes: vec![] }).await
     }
 
-    /// Returns the namespaces that have changed since their last successful repair, or whose repair interval has
-    /// elapsed. Takes a few system calls per namespace, regardless of its contents.
+    /// Returns the namespaces that have changed since their last successful repair, or whose repair
+    /// interval has elapsed. Takes a few system calls per namespace, regardless of its contents.
     pub async fn due_repairs(&self) -> DueRepairs {
         let mut state = self.inner.state.lock().await;
         let records = &self.inner.records;
@@ -89,7 +91,8 @@ impl NodeNet {
         due
     }
 
-    /// Like [`NodeNet::repair_networks`], but only for the namespaces in `due`. Always checks the host's firewall.
+    /// Like [`NodeNet::repair_networks`], but only for the namespaces in `due`. Always checks the
+    /// host's firewall.
     pub async fn repair_due_networks(&self, due: &DueRepairs) -> Vec<Repair> {
         let mut repairs = Vec::new();
         for id in &due.networks {
@@ -106,7 +109,8 @@ impl NodeNet {
         repairs
     }
 
-    /// Like [`NodeNet::repair`], but for a single container namespace. Takes less than a millisecond if no repair is needed.
+    /// Like [`NodeNet::repair`], but for a single container namespace. Takes less than a
+    /// millisecond if no repair is needed.
     pub async fn repair_sandbox(&self, id: &str) -> Option<Repair> {
         Repair::new(format!("sandbox {id}"), self.reconcile_sandbox(id).await)
     }

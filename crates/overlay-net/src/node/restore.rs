@@ -1,4 +1,5 @@
-//! Opens the data plane, restores the state left by a previous daemon and removes resources that have no record.
+//! Opens the data plane, restores the state left by a previous daemon and removes resources that
+//! have no record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,9 +27,9 @@ use crate::table::require_ipv4;
 use crate::tunnel::{Launcher, LocalEndpoint, Tunnel};
 
 impl NodeNet {
-    /// Opens the data plane. Namespaces, links and published ports left by a previous daemon are restored without
-    /// interruption. To verify and repair them, call [`NodeNet::apply`] for each network and then
-    /// [`NodeNet::create_sandbox`] for each container.
+    /// Opens the data plane. Namespaces, links and published ports left by a previous daemon are
+    /// restored without interruption. To verify and repair them, call [`NodeNet::apply`] for each
+    /// network and then [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
         let underlay = require_ipv4("data path", config.data_path_address)?;
         let host_ns = match &config.host_netns {
@@ -110,7 +111,8 @@ async fn restore_networks(records: &RecordStore) -> Result<BTreeMap<String, Netw
     Ok(networks)
 }
 
-/// Reserves a sandbox's ports again. The rules forward to the container even if another process has bound a port.
+/// Reserves a sandbox's ports again. The rules forward to the container even if another process has
+/// bound a port.
 fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
     let mut reservations = Vec::new();
     let mut failures = Vec::new();

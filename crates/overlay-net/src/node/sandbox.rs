@@ -1,4 +1,5 @@
-//! Container network namespaces (sandboxes). Deletion runs in the background because the kernel takes about 40 ms per link.
+//! Container network namespaces (sandboxes). Deletion runs in the background because the kernel
+//! takes about 40 ms per link.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,8 @@ use crate::port_range::PortRange;
 use crate::record::SandboxRecord;
 use crate::table::{Attachment, HostPort, Sandbox, require_ipv4, validate_id};
 
-/// Maximum number of concurrent link deletions. Each needs a thread, and concurrent deletions share RCU grace periods.
+/// Maximum number of concurrent link deletions. Each needs a thread, and concurrent deletions share
+/// RCU grace periods.
 pub(super) const MAX_CONCURRENT_DELETIONS: usize = 4;
 
 /// Configuration of one sandbox.
@@ -36,7 +38,8 @@ pub struct SandboxConfig {
     pub attachments: Vec<Attachment>,
     /// Host ports to publish. The ports of an existing sandbox are not changed.
     pub ports: Vec<PortRange>,
-    /// The user namespace that owns a new sandbox, if not the host's. Root in that namespace can reconfigure the network.
+    /// The user namespace that owns a new sandbox, if not the host's. Root in that namespace can
+    /// reconfigure the network.
     pub userns: Option<UsernsConfig>,
 }
 
@@ -52,9 +55,10 @@ impl NodeNet {
         self.ensure_sandbox(id, SandboxConfig { attachments, ports, userns: None }).await
     }
 
-    /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`, `eth1`, …). The default
-    /// route and host ports use the ingress network if attached, and otherwise the first non-internal network with the
-    /// highest gateway priority. The networks must already be applied.
+    /// Creates a container's network namespace with `lo` and one link per attachment (`eth0`,
+    /// `eth1`, …). The default route and host ports use the ingress network if attached, and
+    /// otherwise the first non-internal network with the highest gateway priority. The networks
+    /// must already be applied.
     ///
     /// If the sandbox exists, it is verified, repaired and updated to match the attachments.
     pub async fn ensure_sandbox(&self, id: &str, config: SandboxConfig) -> Result<Sandbox> {
@@ -106,8 +110,8 @@ impl NodeNet {
         Ok(self.to_sandbox(&state.sandbox_mut(id)?.record))
     }
 
-    /// Deletes a container's namespace, links and conntrack entries, if they exist. Returns once no rule forwards to the
-    /// container. The remaining cleanup runs in the background.
+    /// Deletes a container's namespace, links and conntrack entries, if they exist. Returns once no
+    /// rule forwards to the container. The remaining cleanup runs in the background.
     pub async fn delete_sandbox(&self, id: &str) -> Result<()> {
         validate_id("sandbox", id)?;
         let mut state = self.inner.state.lock().await;
@@ -135,7 +139,8 @@ impl NodeNet {
         }
     }
 
-    /// Validates the configuration, reserves its ports and saves the record that is used for crash recovery.
+    /// Validates the configuration, reserves its ports and saves the record that is used for crash
+    /// recovery.
     async fn register_sandbox(
         &self,
         state: &mut State,
@@ -181,14 +186,16 @@ impl NodeNet {
         };
         let ns = spawn_blocking(pin_namespace).await??;
 
-        // A sandbox without networks may never get a resolver. Otherwise, its sockets are bound again.
+        // A sandbox without networks may never get a resolver. Otherwise, its sockets are bound
+        // again.
         if record.attachments().next().is_some() {
             self.inner.resolver_sockets.lock().insert(record.id.clone(), resolver_sockets);
         }
         Ok(ns)
     }
 
-    /// Creates the missing namespace, links and rules of a registered sandbox. `new` is the namespace of a new sandbox.
+    /// Creates the missing namespace, links and rules of a registered sandbox. `new` is the
+    /// namespace of a new sandbox.
     async fn build_sandbox(
         &self,
         state: &mut State,
@@ -273,8 +280,9 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Adds container routes for subnets that were added to the network later, and completes links that a previous
-    /// daemon left partially configured. A failure in one container does not fail the network.
+    /// Adds container routes for subnets that were added to the network later, and completes links
+    /// that a previous daemon left partially configured. A failure in one container does not fail
+    /// the network.
     pub(super) async fn update_container_routes(
         &self,
         state: &mut State,
@@ -418,7 +426,8 @@ impl State {
         self.sandboxes.get_mut(id).ok_or_else(|| NetError::UnknownSandbox(id.to_owned()))
     }
 
-    /// Validates an attachment and adds it to the sandbox record. `reserved` are the interface names of later attachments.
+    /// Validates an attachment and adds it to the sandbox record. `reserved` are the interface
+    /// names of later attachments.
     pub(super) fn attach(
         &self,
         sandbox: &mut SandboxState,
@@ -479,8 +488,9 @@ impl State {
         Some(&owner.record.id)
     }
 
-    /// Returns the attachment that carries the default route and host ports. The ingress network takes precedence,
-    /// because replies must leave through the link that received the request, regardless of their source address.
+    /// Returns the attachment that carries the default route and host ports. The ingress network
+    /// takes precedence, because replies must leave through the link that received the request,
+    /// regardless of their source address.
     pub(super) fn default_attachment<'a>(
         &self,
         sandbox: &'a SandboxRecord,
@@ -511,8 +521,8 @@ impl State {
         }
     }
 
-    /// Returns the ingress addresses of the containers whose other networks are all internal. These containers may not
-    /// open outbound connections.
+    /// Returns the ingress addresses of the containers whose other networks are all internal. These
+    /// containers may not open outbound connections.
     pub(super) fn internal_containers(&self) -> BTreeSet<Ipv4Addr> {
         let mut internal = BTreeSet::new();
         if !self.networks.values().any(|network| network.record.internal) {

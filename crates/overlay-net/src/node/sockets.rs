@@ -1,5 +1,5 @@
-//! Opens sockets inside container namespaces for the DNS server and the published-port proxy, and applies the base
-//! configuration of every namespace.
+//! Opens sockets inside container namespaces for the DNS server and the published-port proxy, and
+//! applies the base configuration of every namespace.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +15,8 @@ use crate::rules::{self, sandbox::Resolver};
 
 /// Proxy port range. The kernel does not assign ephemeral ports from this range.
 const PROXY_PORTS: std::ops::RangeInclusive<u16> = 61000..=65535;
-/// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port explicitly.
+/// DNS resolver endpoint in every container. Applications are unlikely to bind its listen port
+/// explicitly.
 const RESOLVER: Resolver =
     Resolver { address: Ipv4Addr::new(127, 0, 0, 11), query_port: 53, listen_port: 61053 };
 /// Maximum number of retries while the resolver's address is in use, and the delay before each.
@@ -26,8 +27,8 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(10);
 pub(super) type ResolverSockets = (UdpSocket, TcpListener);
 
 impl NodeNet {
-    /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53. The first call for a new
-    /// sandbox does not wait for changes that are being applied.
+    /// Opens the non-blocking DNS sockets of a sandbox. Applications reach them at 127.0.0.11:53.
+    /// The first call for a new sandbox does not wait for changes that are being applied.
     pub async fn open_resolver_sockets(&self, id: &str) -> Result<(UdpSocket, TcpListener)> {
         let unclaimed = self.inner.resolver_sockets.lock().remove(id);
         if let Some(sockets) = unclaimed {
@@ -38,9 +39,10 @@ impl NodeNet {
         result.context(|| format!("bind DNS sockets in sandbox {id}"))
     }
 
-    /// Returns a listener that receives client connections redirected from `target`, and the container's namespace,
-    /// which the proxy uses to connect to the application. `target` is the container's ingress address and application
-    /// port. Connections from containers on other networks still reach the application directly.
+    /// Returns a listener that receives client connections redirected from `target`, and the
+    /// container's namespace, which the proxy uses to connect to the application. `target` is the
+    /// container's ingress address and application port. Connections from containers on other
+    /// networks still reach the application directly.
     pub async fn open_proxy_fds(&self, id: &str, target: SocketAddrV4) -> Result<[OwnedFd; 2]> {
         let result = self.run_in_sandbox(id, move || {
             let listener = bind_proxy_listener(*target.ip())?;
@@ -66,8 +68,8 @@ impl NodeNet {
     }
 }
 
-/// Applies the base configuration that every container namespace needs, and opens its DNS sockets. Must be called inside that
-/// namespace.
+/// Applies the base configuration that every container namespace needs, and opens its DNS sockets.
+/// Must be called inside that namespace.
 pub(super) fn configure_namespace() -> Result<ResolverSockets> {
     sysctl::configure_current_sandbox()?;
     Batch::default().set_up("lo").open_and_commit().context(|| "set lo up".to_owned())?;
@@ -96,8 +98,8 @@ fn bind_resolver_sockets() -> io::Result<ResolverSockets> {
     Ok((udp, tcp))
 }
 
-/// Calls `bind` until its address is free. A socket that the daemon has closed stays bound while a child process that was
-/// spawned earlier has not called `exec` yet. Blocks the calling thread.
+/// Calls `bind` until its address is free. A socket that the daemon has closed stays bound while a
+/// child process that was spawned earlier has not called `exec` yet. Blocks the calling thread.
 fn retry_while_in_use<T>(mut bind: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     for _ in 0..MAX_BIND_RETRIES {
         match bind() {

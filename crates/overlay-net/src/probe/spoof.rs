@@ -9,7 +9,8 @@ use crate::naming;
 const TTL: u8 = 64;
 const UDP: u8 = 17;
 
-/// Returns a VXLAN payload (RFC 7348) that contains a UDP datagram from one node address to another.
+/// Returns a VXLAN payload (RFC 7348) that contains a UDP datagram from one node address to
+/// another.
 pub(crate) fn frame(vni: u32, from: SocketAddrV4, to: SocketAddrV4, payload: &[u8]) -> Vec<u8> {
     // VXLAN header: the flag for a valid VNI, and the VNI.
     let mut frame = vec![0x08, 0, 0, 0];

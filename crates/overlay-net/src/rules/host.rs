@@ -1,5 +1,5 @@
-//! Host namespace rules. Published ports are forwarded to their network's uplink, and container egress is masqueraded to
-//! the host address. The filter rules are in `guard`.
+//! Host namespace rules. Published ports are forwarded to their network's uplink, and container
+//! egress is masqueraded to the host address. The filter rules are in `guard`.
 
 mod guard;
 
@@ -22,8 +22,8 @@ const PORTS_MAP: &str = "ports";
 const ADDRESS_PORTS_MAP: &str = "address-ports";
 /// Set of the gateway addresses of node-local networks.
 const GATEWAYS_SET: &str = "gateways";
-/// Timeout policy with the maximum idle timeout, so that the host never expires a connection earlier than the network
-/// namespace does.
+/// Timeout policy with the maximum idle timeout, so that the host never expires a connection
+/// earlier than the network namespace does.
 const MAX_IDLE_POLICY: &str = "max-idle";
 
 const ADDRESS_PROTOCOL_PORT: DataType = IPV4_ADDR.concat(INET_PROTO).concat(INET_SERVICE);
@@ -52,7 +52,8 @@ pub(crate) struct HostRules {
     pub ports: BTreeMap<PortKey, (Ipv4Addr, u16)>,
     /// Maps the gateway of each node-local network to the host address that receives its traffic.
     pub gateways: BTreeMap<Ipv4Addr, Ipv4Addr>,
-    /// Maps the network-side end of an uplink to the source address of its egress, if that is not masqueraded.
+    /// Maps the network-side end of an uplink to the source address of its egress, if that is not
+    /// masqueraded.
     pub source_addresses: BTreeMap<Ipv4Addr, Ipv4Addr>,
     /// Underlay configuration, or `None` until the node list is received.
     pub data_path: Option<DataPath>,
@@ -143,8 +144,8 @@ fn dnat_by_port(rule: Rule) -> Rule {
         .dnat_to_loaded(true)
 }
 
-/// Clamps the TCP MSS to the route of each connection, which may be narrower than the default route. Path MTU discovery
-/// fails on networks that drop ICMP.
+/// Clamps the TCP MSS to the route of each connection, which may be narrower than the default
+/// route. Path MTU discovery fails on networks that drop ICMP.
 fn add_mss_clamp_chain(batch: &mut Batch) {
     batch.add_chain("clamp", Some(CLAMP));
     batch.add_rule("clamp", &Rule::new().iifname_prefix(UPLINK_PREFIX).clamp_mss());

@@ -1,6 +1,6 @@
-//! Rules for a network's namespace. Virtual IPs and published ports are translated to backends, and connections are
-//! source-translated to a node address if their replies must return through this node. Ingress-specific rules are in
-//! `ingress`.
+//! Rules for a network's namespace. Virtual IPs and published ports are translated to backends, and
+//! connections are source-translated to a node address if their replies must return through this
+//! node. Ingress-specific rules are in `ingress`.
 
 mod delta;
 mod ingress;
@@ -54,7 +54,8 @@ pub(crate) struct NetworkRules {
     pub host_ports: BTreeMap<(Protocol, u16), (Ipv4Addr, u16)>,
     /// Conntrack zone of each peer, keyed by MAC address. Ingress network only.
     pub zones: BTreeMap<Mac, u16>,
-    /// Containers that may reply to external clients but not initiate outbound connections. Ingress network only.
+    /// Containers that may reply to external clients but not initiate outbound connections. Ingress
+    /// network only.
     pub internal_containers: BTreeSet<Ipv4Addr>,
 }
 
@@ -168,7 +169,8 @@ impl BaseConfig {
     /// Translates published ports, the gateway address and virtual IPs to their destinations.
     fn add_dnat_rules(&self, batch: &mut Batch) {
         if let Some(uplink) = self.uplink {
-            // Host traffic addressed directly to a container is not translated, regardless of the port.
+            // Host traffic addressed directly to a container is not translated, regardless of the
+            // port.
             let published = Rule::new()
                 .iifname(UPLINK_PEER)
                 .daddr_in_subnet(uplink.into())
@@ -204,7 +206,8 @@ impl BaseConfig {
             }
         }
 
-        // A container that reaches itself through a virtual IP must not observe its own address as the source.
+        // A container that reaches itself through a virtual IP must not observe its own address as
+        // the source.
         let hairpin = Rule::new().ct_status_dnat().load_saddr_daddr().in_set(HAIRPIN_SET);
         batch.add_rule("postrouting", &hairpin.snat_to(self.node_address));
     }
@@ -242,7 +245,8 @@ impl Backends {
             return;
         }
 
-        // A non-SYN packet only reaches this NAT chain if its conntrack entry has expired. Reset that connection.
+        // A non-SYN packet only reaches this NAT chain if its conntrack entry has expired. Reset
+        // that connection.
         batch.add_rule(chain, &Rule::new().tcp_without_syn().reject_with_tcp_reset());
         if let Some(idle) = self.balance.idle_timeout_secs {
             batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
@@ -262,8 +266,8 @@ impl Backends {
         };
         batch.add_rule(chain, &selected.dnat_to_indexed(map, self.port));
 
-        // The map can appear empty while these rules are being replaced. Drop instead of rejecting, so that the client
-        // retransmits.
+        // The map can appear empty while these rules are being replaced. Drop instead of rejecting,
+        // so that the client retransmits.
         batch.add_rule(chain, &Rule::new().drop());
     }
 }
@@ -279,8 +283,8 @@ fn add_mss_clamp_chain(batch: &mut Batch) {
     batch.add_rule("clamp", &Rule::new().clamp_mss());
 }
 
-/// Rejects packets between containers if either address is in `range`. Reverse path filtering on the container links
-/// prevents source address spoofing.
+/// Rejects packets between containers if either address is in `range`. Reverse path filtering on
+/// the container links prevents source address spoofing.
 fn add_isolation_chain(batch: &mut Batch, range: Ipv4Net) {
     batch.add_chain("isolate", Some(FORWARD));
     let between_containers = Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);

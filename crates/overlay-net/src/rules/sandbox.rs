@@ -1,10 +1,12 @@
 //! Rules for a container's namespace.
 //!
-//! The resolver listens on a separate port and queries are redirected to it, so that port 53 remains available to a DNS
-//! server in the container. Queries are dropped while the resolver is not listening. The kernel would otherwise reject
-//! them and clients would fail immediately instead of retrying until the resolver has restarted.
+//! The resolver listens on a separate port and queries are redirected to it, so that port 53
+//! remains available to a DNS server in the container. Queries are dropped while the resolver is
+//! not listening. The kernel would otherwise reject them and clients would fail immediately instead
+//! of retrying until the resolver has restarted.
 //!
-//! Connections to ports that use the PROXY protocol are redirected to the proxy that writes the headers.
+//! Connections to ports that use the PROXY protocol are redirected to the proxy that writes the
+//! headers.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
@@ -52,7 +54,8 @@ pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Reso
     batch
 }
 
-/// Returns the rules that redirect external connections for `target` to `proxy_port` on the same address.
+/// Returns the rules that redirect external connections for `target` to `proxy_port` on the same
+/// address.
 pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let chain = format!("port-{}", target.port());
     let mut batch = Batch::new();

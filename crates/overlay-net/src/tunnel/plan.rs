@@ -1,4 +1,5 @@
-//! Computes the desired `swarmd-wireguard` configuration from network tables, cluster secrets and node keys. Performs no I/O.
+//! Computes the desired `swarmd-wireguard` configuration from network tables, cluster secrets and
+//! node keys. Performs no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ pub(super) fn desired_mesh(
     }
 }
 
-/// Returns the key pairs for a peer, newest first. There are several until both nodes have received each other's newest key.
+/// Returns the key pairs for a peer, newest first. There are several until both nodes have received
+/// each other's newest key.
 fn key_pairs(
     secrets: &[Secret],
     keyring: &Keyring,

@@ -1,4 +1,5 @@
-//! Reconciles `swarmd-wireguard` with the desired state by comparing digests and sending the differences. All calls block.
+//! Reconciles `swarmd-wireguard` with the desired state by comparing digests and sending the
+//! differences. All calls block.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -12,8 +13,9 @@ use crate::kernel::netns::NetNs;
 use crate::kernel::tap;
 use crate::naming;
 
-/// Maximum time to keep a process of a different version running while some of its networks have not been applied yet.
-/// The replacement only receives applied networks, and some networks may never be applied.
+/// Maximum time to keep a process of a different version running while some of its networks have
+/// not been applied yet. The replacement only receives applied networks, and some networks may
+/// never be applied.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tunnel process and its desired state.
@@ -23,7 +25,8 @@ pub(crate) struct Process {
     started_at: Instant,
     /// Desired mesh and its digest, or `None` until a manager has sent the peers.
     mesh: Option<(u64, protocol::Mesh)>,
-    /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been applied yet.
+    /// Desired networks by VNI. `None` marks a network left by a previous daemon that has not been
+    /// applied yet.
     networks: BTreeMap<u32, Option<Network>>,
 }
 
@@ -58,7 +61,8 @@ impl Process {
         self.reconcile().map(drop)
     }
 
-    /// Reconciles the process and returns its status. If there are no networks, stops the process and returns `None`.
+    /// Reconciles the process and returns its status. If there are no networks, stops the process
+    /// and returns `None`.
     pub fn reconcile(&mut self) -> Result<Option<Status>> {
         if self.networks.is_empty() {
             stop(&mut self.instance)?;
@@ -132,7 +136,8 @@ impl Process {
     }
 }
 
-/// Sends a request, starting the process if necessary. Fails if the process rejects the request or exits before responding.
+/// Sends a request, starting the process if necessary. Fails if the process rejects the request or
+/// exits before responding.
 fn request(
     instance: &mut Instance<Request>,
     request: &Request,
@@ -160,7 +165,8 @@ mod tests {
 
     use super::*;
 
-    /// Starts a fake process of an older version. The returned flag is set when it receives a stop request.
+    /// Starts a fake process of an older version. The returned flag is set when it receives a stop
+    /// request.
     fn spawn_old_version(dir: &Path) -> Arc<AtomicBool> {
         let path = dir.join(protocol::SOCKET_NAME);
         let listener = UnixListener::bind(&path).unwrap();

@@ -1,4 +1,5 @@
-//! Benchmarks the raw WireGuard cipher, which is the upper bound for the throughput of a single stream.
+//! Benchmarks the raw WireGuard cipher, which is the upper bound for the throughput of a single
+//! stream.
 
 use std::time::{Duration, Instant};
 

@@ -10,7 +10,8 @@ use crate::protocol;
 pub enum DropReason {
     /// A frame from the kernel has headers that are inconsistent with its length.
     Malformed,
-    /// The destination MAC address belongs to no node in the network. This includes broadcasts and multicasts.
+    /// The destination MAC address belongs to no node in the network. This includes broadcasts and
+    /// multicasts.
     UnknownDestination,
     /// The destination node is not in the mesh, or its keys are not available.
     UnknownPeer,

@@ -1,5 +1,5 @@
-//! WireGuard key types: a node's private key, which never leaves the node, its public key, and the preshared key that
-//! each pair of nodes derives from the cluster secret.
+//! WireGuard key types: a node's private key, which never leaves the node, its public key, and the
+//! preshared key that each pair of nodes derives from the cluster secret.
 
 use std::fmt;
 
@@ -59,7 +59,8 @@ impl PublicKey {
 }
 
 impl SharedKey {
-    /// Derives the preshared key of two nodes from the cluster secret. The result is independent of the argument order.
+    /// Derives the preshared key of two nodes from the cluster secret. The result is independent of
+    /// the argument order.
     pub fn derive(secret: &[u8; KEY_LEN], first: &PublicKey, second: &PublicKey) -> Self {
         let (low, high) = if first <= second { (first, second) } else { (second, first) };
 

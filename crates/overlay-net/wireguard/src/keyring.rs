@@ -1,6 +1,6 @@
-//! Node key rotation. A node generates a new key whenever the cluster secret is rotated, and retains the previous key
-//! until the other nodes have received the new one. The preshared key of two nodes is determined by their key epochs, so
-//! no negotiation is needed.
+//! Node key rotation. A node generates a new key whenever the cluster secret is rotated, and
+//! retains the previous key until the other nodes have received the new one. The preshared key of
+//! two nodes is determined by their key epochs, so no negotiation is needed.
 
 use std::time::Duration;
 
@@ -66,9 +66,10 @@ impl KeyringEntry {
 }
 
 impl Keyring {
-    /// Generates a new key if there is a new secret. Drops the previous keys once [`ROTATION_OVERLAP`] has elapsed and
-    /// all other nodes have rotated too. Waiting for the other nodes keeps a node connected even if it cannot reach a
-    /// manager. `now` is in seconds since the Unix epoch. Returns whether the keyring changed.
+    /// Generates a new key if there is a new secret. Drops the previous keys once
+    /// [`ROTATION_OVERLAP`] has elapsed and all other nodes have rotated too. Waiting for the other
+    /// nodes keeps a node connected even if it cannot reach a manager. `now` is in seconds since
+    /// the Unix epoch. Returns whether the keyring changed.
     pub fn rotate(
         &mut self,
         epochs: Epochs,
@@ -97,8 +98,8 @@ impl Keyring {
     }
 }
 
-/// Returns the preshared key for two node keys. It is derived from the secret of the older key's epoch, which both nodes
-/// have. Returns `None` if that secret has been discarded.
+/// Returns the preshared key for two node keys. It is derived from the secret of the older key's
+/// epoch, which both nodes have. Returns `None` if that secret has been discarded.
 pub fn shared_key(secrets: &[Secret], local: NodeKey, peer: NodeKey) -> Option<SharedKey> {
     let epoch = local.epoch.min(peer.epoch);
     let secret = secrets.iter().find(|secret| secret.epoch == epoch)?;

@@ -1,6 +1,7 @@
-//! Encrypted overlay networks using standard VXLAN inside standard WireGuard. Traffic is forwarded by a separate process
-//! (`swarmd-wireguard`) that keeps running across daemon restarts. An encrypted network's namespace has a TAP device
-//! instead of a VXLAN device, and `swarmd-wireguard` reads and writes the frames of that device.
+//! Encrypted overlay networks using standard VXLAN inside standard WireGuard. Traffic is forwarded
+//! by a separate process (`swarmd-wireguard`) that keeps running across daemon restarts. An
+//! encrypted network's namespace has a TAP device instead of a VXLAN device, and `swarmd-wireguard`
+//! reads and writes the frames of that device.
 //!
 //! - [`protocol`]: control requests and responses.
 //! - [`process`]: threads that forward packets between TAP devices and the UDP socket.

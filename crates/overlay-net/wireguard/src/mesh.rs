@@ -1,5 +1,6 @@
-//! Peers and their WireGuard tunnels. Reconfiguration preserves the sessions of all retained key pairs. If a peer has
-//! several key pairs, packets use the most preferred one with an established session, so key rotation loses no packets.
+//! Peers and their WireGuard tunnels. Reconfiguration preserves the sessions of all retained key
+//! pairs. If a peer has several key pairs, packets use the most preferred one with an established
+//! session, so key rotation loses no packets.
 
 mod peer;
 mod tunnel;
@@ -60,7 +61,8 @@ pub enum Incoming {
 }
 
 impl Mesh {
-    /// Builds a mesh for a new configuration, reusing existing tunnels. `next_index` allocates indexes for new tunnels.
+    /// Builds a mesh for a new configuration, reusing existing tunnels. `next_index` allocates
+    /// indexes for new tunnels.
     pub fn reconfigured(
         &self,
         desired: &protocol::Mesh,
@@ -133,8 +135,8 @@ impl Mesh {
         }
     }
 
-    /// Finds the tunnel for a handshake initiation, which has no receiver index. The `mac1` field of the message
-    /// identifies the local key, and the encrypted static key identifies the sender.
+    /// Finds the tunnel for a handshake initiation, which has no receiver index. The `mac1` field
+    /// of the message identifies the local key, and the encrypted static key identifies the sender.
     fn classify_handshake(&self, datagram: &[u8], from: SocketAddr) -> Incoming {
         for key in &self.keys {
             let mut cookie = [0; 64];

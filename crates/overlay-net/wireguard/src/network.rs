@@ -1,5 +1,5 @@
-//! Network membership: maps MAC addresses to nodes and validates each node's source addresses. Nodes are identified by
-//! ID, which they cannot choose.
+//! Network membership: maps MAC addresses to nodes and validates each node's source addresses.
+//! Nodes are identified by ID, which they cannot choose.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -7,7 +7,8 @@ use std::net::IpAddr;
 use crate::frame::ethernet::{Mac, macs, source_ip};
 use crate::protocol;
 
-/// A network, indexed for per-frame lookups. The values of the maps are indexes into `config.members`.
+/// A network, indexed for per-frame lookups. The values of the maps are indexes into
+/// `config.members`.
 #[derive(Debug)]
 pub struct Network {
     pub vni: u32,
@@ -50,9 +51,10 @@ impl Network {
         }
     }
 
-    /// Returns whether the member at `sender_index` may use these source addresses. The MAC address must be the node's,
-    /// and the IP address must belong to the node, one of its containers or the gateway. Networks with `transit` set
-    /// also allow unassigned addresses, which belong to clients of published ports.
+    /// Returns whether the member at `sender_index` may use these source addresses. The MAC address
+    /// must be the node's, and the IP address must belong to the node, one of its containers or the
+    /// gateway. Networks with `transit` set also allow unassigned addresses, which belong to
+    /// clients of published ports.
     fn allows(&self, sender_index: usize, mac: Mac, source: IpAddr) -> bool {
         if self.by_mac.get(&mac) != Some(&sender_index) {
             return false;
@@ -68,8 +70,8 @@ impl Network {
     }
 }
 
-/// Validates the source addresses of frames from one node. Caches the last result, because consecutive frames usually
-/// have the same source.
+/// Validates the source addresses of frames from one node. Caches the last result, because
+/// consecutive frames usually have the same source.
 pub struct SourceFilter<'a> {
     network: &'a Network,
     /// Member index, or `None` if the node is not in the network.

@@ -1,6 +1,6 @@
-//! State and request handling of the `swarmd-wireguard` process. It runs packet workers, a timer thread, a control
-//! socket listener and one thread per control connection. The threads share an immutable configuration that requests
-//! replace atomically.
+//! State and request handling of the `swarmd-wireguard` process. It runs packet workers, a timer
+//! thread, a control socket listener and one thread per control connection. The threads share an
+//! immutable configuration that requests replace atomically.
 
 mod listen;
 mod receive;
@@ -87,7 +87,8 @@ pub(crate) struct Config {
     pub networks: HashMap<u32, Arc<Network>>,
 }
 
-/// Serves daemon requests on the control socket at `socket`. Blocks until a stop request is received.
+/// Serves daemon requests on the control socket at `socket`. Blocks until a stop request is
+/// received.
 pub fn run(socket: &Path) -> Result<(), ProcessError> {
     let dir = socket.parent().unwrap_or(socket);
     std::fs::create_dir_all(dir).map_err(|error| ProcessError::system("create", dir, error))?;
@@ -140,7 +141,8 @@ impl Process {
             socket: ArcSwapOption::empty(),
             workers: Workers::new()?,
             drops: DropCounters::default(),
-            // Start at a random index, because peers may still send to the tunnels of a previous process.
+            // Start at a random index, because peers may still send to the tunnels of a previous
+            // process.
             last_tunnel_index: Mutex::new(rand::random()),
             update_lock: Mutex::new(()),
             stopped: AtomicBool::new(false),

@@ -1,5 +1,5 @@
-//! JSON control protocol between the daemon and the WireGuard process. Responses contain digests of the current
-//! configuration, so that the daemon only sends changes.
+//! JSON control protocol between the daemon and the WireGuard process. Responses contain digests of
+//! the current configuration, so that the daemon only sends changes.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -27,7 +27,8 @@ pub enum Request {
     Network(Network),
     /// Removes a network.
     RemoveNetwork { vni: u32 },
-    /// Passes the TAP device for a network. `device` is the interface index; the file descriptor is attached to the request.
+    /// Passes the TAP device for a network. `device` is the interface index; the file descriptor is
+    /// attached to the request.
     Tap { vni: u32, device: u32 },
     /// Stops the process.
     Stop,
@@ -140,7 +141,8 @@ pub struct Network {
     pub vni: u32,
     /// Gateway addresses, identical on every node.
     pub gateways: Vec<IpAddr>,
-    /// Whether to allow source addresses outside the network, as required for clients of published ports.
+    /// Whether to allow source addresses outside the network, as required for clients of published
+    /// ports.
     pub transit: bool,
     /// Remote nodes attached to the network.
     pub members: Vec<Member>,
@@ -157,7 +159,8 @@ pub struct Member {
     pub addresses: Vec<IpAddr>,
 }
 
-/// Computes the FNV-1a hash of the JSON encoding of `value`. The result is stable across versions and is never 0.
+/// Computes the FNV-1a hash of the JSON encoding of `value`. The result is stable across versions
+/// and is never 0.
 pub fn digest(value: &impl Serialize) -> u64 {
     struct Writer(FnvHasher);
 

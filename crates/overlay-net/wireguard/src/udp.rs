@@ -1,4 +1,5 @@
-//! UDP socket shared by all tunnels. Uses UDP GSO and GRO to send and receive multiple equally sized datagrams per system call.
+//! UDP socket shared by all tunnels. Uses UDP GSO and GRO to send and receive multiple equally
+//! sized datagrams per system call.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
@@ -24,8 +25,8 @@ const KERNEL_HEADROOM: u32 = 321;
 /// Socket buffer size in bytes. Large enough for a few milliseconds of traffic on a fast link.
 const SOCKET_BUFFER_SIZE: usize = 8 << 20;
 
-/// Returns the maximum size of a GSO frame that can be sent in a single system call for the given MTU. Larger frames
-/// require multiple calls.
+/// Returns the maximum size of a GSO frame that can be sent in a single system call for the given
+/// MTU. Larger frames require multiple calls.
 pub fn max_gso_size(mtu: u32) -> u32 {
     let datagram_size =
         mtu + crate::VXLAN_OVERHEAD + crate::WIREGUARD_OVERHEAD - UDP_IP_HEADERS_LEN;
@@ -33,8 +34,8 @@ pub fn max_gso_size(mtu: u32) -> u32 {
     segments * (mtu - TCP_IP_HEADERS_LEN) + KERNEL_HEADROOM
 }
 
-/// A range of datagrams sent in a single system call. All datagrams are `datagram_size` bytes long, except that the last
-/// may be shorter.
+/// A range of datagrams sent in a single system call. All datagrams are `datagram_size` bytes long,
+/// except that the last may be shorter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GsoBatch {
     pub start: usize,
@@ -77,7 +78,8 @@ impl GsoBatches {
     }
 }
 
-/// Binds the socket to the wildcard address. The kernel selects the source address based on the route to the peer.
+/// Binds the socket to the wildcard address. The kernel selects the source address based on the
+/// route to the peer.
 pub fn bind(port: u16) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
     setsockopt(&socket, sockopt::UdpGroSegment, &true)?;
@@ -92,8 +94,8 @@ pub fn bind(port: u16) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Sends `bytes` as datagrams of `size` bytes; the last may be shorter. Falls back to individual sends if the kernel
-/// rejects the batch. Returns whether all datagrams were sent.
+/// Sends `bytes` as datagrams of `size` bytes; the last may be shorter. Falls back to individual
+/// sends if the kernel rejects the batch. Returns whether all datagrams were sent.
 pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bool {
     let SocketAddr::V4(to) = to else { return false };
     let address = SockaddrIn::from(to);
@@ -107,8 +109,8 @@ pub fn send(socket: &UdpSocket, to: SocketAddr, bytes: &[u8], size: usize) -> bo
         match sendmsg(socket.as_raw_fd(), &parts, &control, flags, Some(&address)) {
             Ok(_) => return true,
             Err(Errno::ENOBUFS | Errno::ENETUNREACH | Errno::EHOSTUNREACH) => return false,
-            // The route MTU is too small or the device does not support checksum offload. Individual datagrams can still
-            // be fragmented.
+            // The route MTU is too small or the device does not support checksum offload.
+            // Individual datagrams can still be fragmented.
             Err(_) => {}
         }
     }

@@ -1,4 +1,5 @@
-//! Usage counters of callers. All listeners of a node share them, so opening more connections does not increase a budget.
+//! Usage counters of callers. All listeners of a node share them, so opening more connections does
+//! not increase a budget.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -23,7 +24,8 @@ use crate::tier::{Limits, Pool, SHARED_BYTES, SHARED_REQUESTS, SharedLimit, Tier
 const MAX_RUNNABLE_TASKS: usize = 2;
 /// Maximum number of concurrent [`crate::acquire_slot`] operations for one CPU-limited caller.
 pub(crate) const MAX_WORK_SLOTS: usize = 8;
-/// Minimum table size at which unused accounts are removed. The table is swept each time it doubles.
+/// Minimum table size at which unused accounts are removed. The table is swept each time it
+/// doubles.
 const MIN_SWEEP_SIZE: usize = 256;
 
 type Counter = Arc<AtomicUsize>;
@@ -203,7 +205,8 @@ impl Account {
         }
     }
 
-    /// Reserves `bytes` of request memory until the reservation is dropped. Fails if the caller's limit would be exceeded.
+    /// Reserves `bytes` of request memory until the reservation is dropped. Fails if the caller's
+    /// limit would be exceeded.
     pub fn reserve_request_bytes(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         let max = self.limits().request_bytes;
         match self.try_acquire(|usage| &usage.request_bytes, bytes, max, SHARED_BYTES) {
@@ -215,8 +218,8 @@ impl Account {
         }
     }
 
-    /// Counts a part of a response until the caller has read it. Fails only if earlier parts have used up the budget, so a
-    /// single response can have any size.
+    /// Counts a part of a response until the caller has read it. Fails only if earlier parts have
+    /// used up the budget, so a single response can have any size.
     pub(crate) fn reserve_response(&self, bytes: usize) -> Result<Reservation, Exceeded> {
         self.check_unread_responses()?;
 
@@ -235,8 +238,8 @@ impl Account {
         Err(self.exceeded(Resource::ResponseBytes, limit))
     }
 
-    /// Adds `amount` to the counters of the caller and its tier. On failure, returns the limit that currently applies to
-    /// the caller.
+    /// Adds `amount` to the counters of the caller and its tier. On failure, returns the limit that
+    /// currently applies to the caller.
     fn try_acquire(
         &self,
         counter: fn(&Usage) -> &Counter,

@@ -7,13 +7,14 @@ use http::{HeaderMap, HeaderValue};
 
 use crate::tier::Tier;
 
-/// Header that identifies the original caller of a forwarded request. Only current managers are trusted to set it.
+/// Header that identifies the original caller of a forwarded request. Only current managers are
+/// trusted to set it.
 pub const CALLER_HEADER: &str = "swarm-budget-caller";
 /// Bits of an IPv6 address that identify a host within its network.
 const IPV6_HOST_BITS: u32 = 64;
 
-/// Returns the accounting key for an address. IPv6 addresses are truncated to /64, because one host can use every
-/// address in its network.
+/// Returns the accounting key for an address. IPv6 addresses are truncated to /64, because one host
+/// can use every address in its network.
 pub fn address_key(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => IpAddr::V6(((u128::from(v6) >> IPV6_HOST_BITS) << IPV6_HOST_BITS).into()),
@@ -50,8 +51,8 @@ impl Caller {
         }
     }
 
-    /// Parses the [`CALLER_HEADER`] of a request from manager `node_id`. Some names, such as socket names, are unique
-    /// only per node, so the result includes the manager's ID.
+    /// Parses the [`CALLER_HEADER`] of a request from manager `node_id`. Some names, such as socket
+    /// names, are unique only per node, so the result includes the manager's ID.
     pub fn from_header(value: &HeaderValue, node_id: &str) -> Option<Self> {
         let (tier, name) = value.to_str().ok()?.split_once(' ')?;
         let tier = Tier::ALL.into_iter().find(|candidate| candidate.name() == tier)?;

@@ -1,6 +1,7 @@
 //! Connection limits: in total, and for each key, which identifies the caller.
 //!
-//! Idle connections never lock a caller out: at the limit, a new connection evicts one that has no request in progress.
+//! Idle connections never lock a caller out: at the limit, a new connection evicts one that has no
+//! request in progress.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -42,7 +43,8 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Records a request. The connection cannot be evicted as idle until [`Self::mark_idle`] is called.
+    /// Records a request. The connection cannot be evicted as idle until [`Self::mark_idle`] is
+    /// called.
     pub fn mark_busy(&self) {
         self.has_requested.store(true, Ordering::Relaxed);
         self.is_busy.store(true, Ordering::Relaxed);
@@ -99,8 +101,9 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         &self.rejections
     }
 
-    /// Acquires a permit, evicting an idle connection if necessary: one of the same key if the key is at its limit,
-    /// otherwise one of the key with the most connections. Returns `None` if no connection is idle.
+    /// Acquires a permit, evicting an idle connection if necessary: one of the same key if the key
+    /// is at its limit, otherwise one of the key with the most connections. Returns `None` if no
+    /// connection is idle.
     pub fn acquire(&self, key: K) -> Option<Permit<K>> {
         self.acquire_up_to(key, self.max_per_key)
     }
@@ -120,9 +123,9 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.issue_permit(&mut active, key))
     }
 
-    /// Acquires a permit for an unauthenticated caller, which could keep its connections artificially busy. At the
-    /// limit, evicts the oldest connection of the key with the most connections, even if it is busy. A key with a single
-    /// connection is therefore evicted last.
+    /// Acquires a permit for an unauthenticated caller, which could keep its connections
+    /// artificially busy. At the limit, evicts the oldest connection of the key with the most
+    /// connections, even if it is busy. A key with a single connection is therefore evicted last.
     pub fn acquire_unauthenticated(&self, key: K) -> Option<Permit<K>> {
         let mut active = self.active_permits.lock();
         let key_count = active.count_of(&key);
@@ -139,8 +142,9 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.issue_permit(&mut active, key))
     }
 
-    /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy, evicts the oldest
-    /// connection of the key with the most connections, unless that would leave it with fewer connections than `key`.
+    /// Like [`ConnectionLimit::acquire`], for authenticated keys. If all connections are busy,
+    /// evicts the oldest connection of the key with the most connections, unless that would leave
+    /// it with fewer connections than `key`.
     pub fn acquire_fair(&self, key: K) -> Option<Permit<K>> {
         if let Some(permit) = self.acquire(key.clone()) {
             return Some(permit);
@@ -159,7 +163,8 @@ impl<K: Hash + Eq + Clone> ConnectionLimit<K> {
         Some(self.issue_permit(&mut active, key))
     }
 
-    /// Always acquires a permit. As a last resort, evicts the key's oldest connection even if it is busy.
+    /// Always acquires a permit. As a last resort, evicts the key's oldest connection even if it is
+    /// busy.
     pub fn force_acquire(&self, key: K) -> Permit<K> {
         if let Some(permit) = self.acquire(key.clone()) {
             return permit;
@@ -214,7 +219,8 @@ impl<K: Hash + Eq + Clone> ActivePermits<K> {
 }
 
 impl<K: Hash + Eq> ActivePermits<K> {
-    /// Releases a permit. Has no effect for an evicted connection, because its permit was already reassigned.
+    /// Releases a permit. Has no effect for an evicted connection, because its permit was already
+    /// reassigned.
     fn release(&mut self, key: &K, id: u64) {
         let Some(connections) = self.by_key.get_mut(key) else { return };
         if connections.remove(&id).is_some() {

@@ -1,14 +1,15 @@
-//! A token bucket of CPU time. Work is charged after it has run, so the balance can become negative. The caller supplies
-//! the current time.
+//! A token bucket of CPU time. Work is charged after it has run, so the balance can become
+//! negative. The caller supplies the current time.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Debt at which running work is throttled. New requests are rejected as soon as there is any debt, so a caller receives
-/// an error before its work slows down.
+/// Debt at which running work is throttled. New requests are rejected as soon as there is any debt,
+/// so a caller receives an error before its work slows down.
 const THROTTLE_DEBT_SECS: f64 = 0.25;
-/// Maximum delay before one poll, in seconds. A throttled connection must still respond to keepalive pings.
+/// Maximum delay before one poll, in seconds. A throttled connection must still respond to
+/// keepalive pings.
 const MAX_THROTTLE_DELAY_SECS: f64 = 1.0;
 
 /// The CPU time of one caller. All amounts are seconds.

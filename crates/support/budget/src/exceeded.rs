@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-/// Metadata key that distinguishes an exceeded budget from other `RESOURCE_EXHAUSTED` errors, such as a full disk.
+/// Metadata key that distinguishes an exceeded budget from other `RESOURCE_EXHAUSTED` errors, such
+/// as a full disk.
 const MARKER_HEADER: &str = "swarm-budget-exceeded";
 
 /// A limited resource.
@@ -37,7 +38,8 @@ impl Resource {
     }
 }
 
-/// Error returned when a caller exceeds its budget. Maps to `RESOURCE_EXHAUSTED` in gRPC and 429 in HTTP.
+/// Error returned when a caller exceeds its budget. Maps to `RESOURCE_EXHAUSTED` in gRPC and 429 in
+/// HTTP.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{caller} exceeded its budget: {limit}")]
 pub struct Exceeded {

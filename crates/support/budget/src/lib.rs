@@ -1,8 +1,8 @@
 //! Per-caller resource budgets for every listener of the daemon.
 //!
-//! A listener identifies the [`Caller`] of a connection, gets its [`Account`] from [`Budgets`], runs the connection with
-//! [`Account::run`] and passes each request through [`Account::serve`]. A caller that exceeds a limit gets [`Exceeded`]; other
-//! callers are not affected.
+//! A listener identifies the [`Caller`] of a connection, gets its [`Account`] from [`Budgets`],
+//! runs the connection with [`Account::run`] and passes each request through [`Account::serve`]. A
+//! caller that exceeds a limit gets [`Exceeded`]; other callers are not affected.
 //!
 //! - [`tier`]: classes of callers and their limits; [`caller`]: identities.
 //! - [`account`]: usage counters; [`cpu`]: the CPU time bucket; [`connections`]: connection limits.

@@ -1,4 +1,5 @@
-//! Budget enforcement for gRPC and HTTP requests. A request is counted from its headers to the end of its response.
+//! Budget enforcement for gRPC and HTTP requests. A request is counted from its headers to the end
+//! of its response.
 
 mod request;
 mod response;
@@ -40,7 +41,8 @@ impl Account {
     ///
     /// # Errors
     ///
-    /// Fails if the request is not admitted, or if its body exceeds the budget before the handler responds.
+    /// Fails if the request is not admitted, or if its body exceeds the budget before the handler
+    /// responds.
     pub async fn serve<B, R, F>(
         self,
         protocol: Protocol,
@@ -58,7 +60,8 @@ impl Account {
             error: Mutex::default(),
         });
 
-        // The handler does work for the caller both when it is called and when its future is polled.
+        // The handler does work for the caller both when it is called and when its future is
+        // polled.
         let request = request.map(|body| RequestBody::new(body, admitted.clone()));
         let handling = self.enter(|| Box::pin(handler(request)));
         let response = self.scope(handling).await;

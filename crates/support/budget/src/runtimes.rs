@@ -1,7 +1,8 @@
-//! The thread pools for API work. They are separate from the daemon's main runtime, so a handler that computes for a long time
-//! delays neither heartbeats nor Raft messages.
+//! The thread pools for API work. They are separate from the daemon's main runtime, so a handler
+//! that computes for a long time delays neither heartbeats nor Raft messages.
 //!
-//! All threads keep the default scheduling priority: containers started from them would inherit a lower one.
+//! All threads keep the default scheduling priority: containers started from them would inherit a
+//! lower one.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::tier::Pool;
 
-/// Owner of the API thread pools. Must be dropped outside of any runtime, after the listeners have stopped.
+/// Owner of the API thread pools. Must be dropped outside of any runtime, after the listeners have
+/// stopped.
 #[derive(Debug)]
 pub struct Runtimes {
     admin: Runtime,
@@ -19,7 +21,8 @@ pub struct Runtimes {
 }
 
 impl Runtimes {
-    /// Starts 4 to 10 threads, depending on the number of cores. Idle blocking threads exit after `keep_alive`.
+    /// Starts 4 to 10 threads, depending on the number of cores. Idle blocking threads exit after
+    /// `keep_alive`.
     pub fn start(keep_alive: Duration) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(Self {

@@ -1,7 +1,9 @@
-//! Runs a caller's tasks on the pool of its tier, charges their CPU time, and schedules callers fairly.
+//! Runs a caller's tasks on the pool of its tier, charges their CPU time, and schedules callers
+//! fairly.
 //!
-//! While a task is polled, [`current`] returns its account. Code deep inside a handler, including in-process gRPC calls, uses
-//! that to attribute memory, new tasks and forwarded requests to the caller.
+//! While a task is polled, [`current`] returns its account. Code deep inside a handler, including
+//! in-process gRPC calls, uses that to attribute memory, new tasks and forwarded requests to the
+//! caller.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -19,7 +21,8 @@ use crate::exceeded::Exceeded;
 
 thread_local! {
     static CURRENT: RefCell<Option<Account>> = const { RefCell::new(None) };
-    /// CPU time of this thread that has been charged to an account. An outer scope subtracts the charges of inner scopes.
+    /// CPU time of this thread that has been charged to an account. An outer scope subtracts the
+    /// charges of inner scopes.
     static CHARGED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
@@ -33,8 +36,8 @@ pub fn reserve(bytes: usize) -> Result<Option<Reservation>, Exceeded> {
     current().map(|account| account.reserve_request_bytes(bytes)).transpose()
 }
 
-/// Waits until the current caller, if there is one, may start work whose size a third party determines, such as a download
-/// from a registry. The slot is released when the result is dropped.
+/// Waits until the current caller, if there is one, may start work whose size a third party
+/// determines, such as a download from a registry. The slot is released when the result is dropped.
 pub async fn acquire_slot() -> Option<(Account, OwnedSemaphorePermit)> {
     let account = current()?;
     let permit = account.work_slots()?.acquire_owned().await.ok()?;
@@ -73,8 +76,8 @@ impl Account {
         runtime.spawn(self.clone().run_fairly(Box::pin(future)))
     }
 
-    /// Runs `future` as a task of this caller and aborts it when the result is dropped. Returns `None` if the task panicked or
-    /// its runtime is shutting down.
+    /// Runs `future` as a task of this caller and aborts it when the result is dropped. Returns
+    /// `None` if the task panicked or its runtime is shutting down.
     pub fn run<F>(&self, future: F) -> impl Future<Output = Option<F::Output>> + Send + use<F>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -101,8 +104,9 @@ impl Account {
         work()
     }
 
-    /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the runtime alternates between
-    /// callers regardless of how many tasks each has. The slot is released while the future is pending.
+    /// Drives the future of a task. Each poll needs one of the caller's few run slots, so the
+    /// runtime alternates between callers regardless of how many tasks each has. The slot is
+    /// released while the future is pending.
     async fn run_fairly<F: Future>(self, mut future: Pin<Box<F>>) -> F::Output {
         let Some(slots) = self.run_slots() else { return self.scope(future).await };
 
@@ -171,8 +175,8 @@ impl Drop for AccountGuard<'_> {
     }
 }
 
-/// Returns the CPU time of this thread that has not been charged to an account. Wall-clock time is not used, because it
-/// would charge callers for unrelated load on the machine.
+/// Returns the CPU time of this thread that has not been charged to an account. Wall-clock time is
+/// not used, because it would charge callers for unrelated load on the machine.
 fn uncharged_cpu_time() -> Duration {
     let total = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Into::into);
     total.saturating_sub(CHARGED.get())

@@ -27,7 +27,8 @@ fn prefix(length: u32) -> Vec<u8> {
     [&[0], &length.to_be_bytes()[..]].concat()
 }
 
-/// Sends `chunks` to a handler that reads the whole body. The body then stalls unless `complete` is true.
+/// Sends `chunks` to a handler that reads the whole body. The body then stalls unless `complete` is
+/// true.
 fn send(
     account: &Account,
     protocol: Protocol,
@@ -194,7 +195,8 @@ fn blocked_api_threads_do_not_block_nodes() {
     let budgets = Budgets::new(&runtimes, cluster.handle().clone());
     let deadline = Duration::from_secs(60);
     let mut releases = Vec::new();
-    // Each tier is still served after the less trusted tiers have blocked every thread in their pools.
+    // Each tier is still served after the less trusted tiers have blocked every thread in their
+    // pools.
     for tier in [Tier::Anonymous, Tier::ReadOnly, Tier::Admin, Tier::Worker] {
         let served = account(&budgets, tier, "probe").run(async {});
         let served = cluster.block_on(async { tokio::time::timeout(deadline, served).await });

@@ -70,8 +70,8 @@ const UNAUTHENTICATED: Limits = Limits {
     cpu_burst: Duration::from_secs(5),
 };
 
-/// Limits for read-only callers. The request limit is high because monitoring tools keep a stream open for each
-/// container of a node.
+/// Limits for read-only callers. The request limit is high because monitoring tools keep a stream
+/// open for each container of a node.
 const READ_ONLY: Limits = Limits {
     requests: 256,
     message_bytes: 256 * KIB,
@@ -92,7 +92,8 @@ const OPERATOR: Limits = Limits {
     cpu_burst: Duration::from_secs(60),
 };
 
-/// Limits for workers. A newly promoted manager is briefly treated as a worker, so they must accommodate a Raft message.
+/// Limits for workers. A newly promoted manager is briefly treated as a worker, so they must
+/// accommodate a Raft message.
 const WORKER: Limits = Limits {
     requests: 4096,
     message_bytes: 32 * MIB,
@@ -111,12 +112,14 @@ const UNLIMITED: Limits = Limits {
     cpu_burst: Duration::ZERO,
 };
 
-/// A limit that all callers of an unauthenticated tier share, because one attacker may have many addresses.
+/// A limit that all callers of an unauthenticated tier share, because one attacker may have many
+/// addresses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SharedLimit {
     /// Limit for all callers combined.
     pub total: usize,
-    /// Available to each caller even if the total is reached. Listeners limit the number of connected callers.
+    /// Available to each caller even if the total is reached. Listeners limit the number of
+    /// connected callers.
     pub guaranteed: usize,
 }
 
@@ -139,11 +142,12 @@ impl Tier {
     /// Returns the limits of each caller of this tier.
     pub fn limits(self) -> Limits {
         match self {
-            // Allow more CPU, because nodes behind one address reconnect together and would reach their connect timeout
-            // if throttled.
+            // Allow more CPU, because nodes behind one address reconnect together and would reach
+            // their connect timeout if throttled.
             Self::Handshake => Limits { cpu_percent: Some(100), ..UNAUTHENTICATED },
             Self::Anonymous | Self::AnonymousHttp => UNAUTHENTICATED,
-            // Allow larger messages, because scaling a service from the web UI sends its whole spec to the leader.
+            // Allow larger messages, because scaling a service from the web UI sends its whole spec
+            // to the leader.
             Self::Browser => Limits { requests: 128, message_bytes: 2 * MIB, ..READ_ONLY },
             Self::ReadOnly => READ_ONLY,
             Self::Operator => OPERATOR,
@@ -181,13 +185,14 @@ impl Tier {
         }
     }
 
-    /// Whether requests are rejected when the CPU budget is used up. Nodes are only throttled: a rejected heartbeat would
-    /// reschedule their tasks.
+    /// Whether requests are rejected when the CPU budget is used up. Nodes are only throttled: a
+    /// rejected heartbeat would reschedule their tasks.
     pub(crate) fn rejects_when_over_cpu_budget(self) -> bool {
         self.pool() != Pool::Cluster
     }
 
-    /// Whether HTTP bodies may exceed `message_bytes`. Handlers stream such bodies (archives) instead of buffering them.
+    /// Whether HTTP bodies may exceed `message_bytes`. Handlers stream such bodies (archives)
+    /// instead of buffering them.
     pub(crate) fn allows_large_uploads(self) -> bool {
         matches!(self, Self::Operator | Self::Admin | Self::Worker | Self::Manager)
     }

@@ -1,10 +1,10 @@
-//! Passwords of backup repositories. Each is derived from the target's password, so a node that backs up one volume
-//! cannot read the backups of another.
+//! Passwords of backup repositories. Each is derived from the target's password, so a node that
+//! backs up one volume cannot read the backups of another.
 
 use aws_lc_rs::hmac;
 
-/// Returns HMAC-SHA-256 of `repository`, the path within the target, in hexadecimal. The guide documents this
-/// derivation for use without a cluster, so it must not change.
+/// Returns HMAC-SHA-256 of `repository`, the path within the target, in hexadecimal. The guide
+/// documents this derivation for use without a cluster, so it must not change.
 pub fn repository_password(target_password: &str, repository: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, target_password.as_bytes());
     hex::encode(hmac::sign(&key, repository.as_bytes()))

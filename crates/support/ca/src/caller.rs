@@ -1,5 +1,5 @@
-//! Identifies the caller of a request from the connection's peer certificate. Message contents are never trusted for
-//! this purpose.
+//! Identifies the caller of a request from the connection's peer certificate. Message contents are
+//! never trusted for this purpose.
 
 use rustls_pki_types::CertificateDer;
 use swarm_api::{ClientRole, NodeRole};
@@ -13,8 +13,8 @@ pub(crate) const MANAGER_OU: &str = "swarm-manager";
 pub(crate) const WORKER_OU: &str = "swarm-worker";
 /// Organizational unit of the server certificates for the Docker API.
 pub(crate) const API_OU: &str = "docker-api";
-/// Organizational units of client certificates, by role. They are informational only: permissions are defined by the
-/// managers' client list.
+/// Organizational units of client certificates, by role. They are informational only: permissions
+/// are defined by the managers' client list.
 pub(crate) const ADMIN_OU: &str = "client-admin";
 pub(crate) const OPERATOR_OU: &str = "client-operator";
 pub(crate) const VIEWER_OU: &str = "client-viewer";
@@ -59,8 +59,8 @@ pub(crate) fn client_ou(role: ClientRole) -> &'static str {
     }
 }
 
-/// Identifies the caller from the peer certificate chain, which TLS has already verified against the root CA. Fails if
-/// the certificate does not belong to `cluster_id`.
+/// Identifies the caller from the peer certificate chain, which TLS has already verified against
+/// the root CA. Fails if the certificate does not belong to `cluster_id`.
 pub fn identify_caller(
     certificates: Option<&[CertificateDer<'_>]>,
     cluster_id: &str,

@@ -1,8 +1,9 @@
-//! TLS for the listeners that serve remote API clients, and client certificates. Node certificates are not accepted on
-//! these listeners, and client certificates are not accepted on the node port.
+//! TLS for the listeners that serve remote API clients, and client certificates. Node certificates
+//! are not accepted on these listeners, and client certificates are not accepted on the node port.
 //!
-//! Clients are authenticated by certificate digest against an allow-list on the managers. As a result, a client can be
-//! revoked at any time, a stolen root CA key cannot create clients, and root CA rotation does not lock clients out.
+//! Clients are authenticated by certificate digest against an allow-list on the managers. As a
+//! result, a client can be revoked at any time, a stolen root CA key cannot create clients, and
+//! root CA rotation does not lock clients out.
 
 mod browser;
 mod connection;
@@ -38,8 +39,8 @@ pub use browser::verify_signature;
 pub use connection::{ClientConnection, ClientInfo, close_gracefully};
 pub use files::ClientCredentials;
 
-/// ALPN protocols (RFC 7301) in order of preference. Clients that support both get HTTP/1.1, which the Docker API
-/// requires; `swarmctl` offers only HTTP/2.
+/// ALPN protocols (RFC 7301) in order of preference. Clients that support both get HTTP/1.1, which
+/// the Docker API requires; `swarmctl` offers only HTTP/2.
 const ALPN_PROTOCOLS: [&[u8]; 2] = [HTTP_1, HTTP_2];
 const HTTP_1: &[u8] = b"http/1.1";
 const HTTP_2: &[u8] = b"h2";
@@ -51,7 +52,8 @@ pub type FindClient = dyn Fn(&str) -> Option<ApiClient> + Send + Sync;
 #[derive(Clone)]
 pub struct ApiTls {
     config: Arc<ServerConfig>,
-    /// Configuration in which client certificates are optional, for listeners with another authentication method.
+    /// Configuration in which client certificates are optional, for listeners with another
+    /// authentication method.
     optional_auth_config: Arc<ServerConfig>,
     /// Configuration for browsers, which present no client certificate.
     browser_config: Arc<ServerConfig>,
@@ -61,7 +63,8 @@ pub struct ApiTls {
 }
 
 impl ApiTls {
-    /// Creates a configuration that presents the specified certificate and accepts the clients returned by `find_client`.
+    /// Creates a configuration that presents the specified certificate and accepts the clients
+    /// returned by `find_client`.
     pub fn new(
         certificate_pem: &str,
         key_pem: &str,
@@ -88,7 +91,8 @@ impl ApiTls {
         })
     }
 
-    /// Returns a configuration that also accepts clients without a certificate. Invalid certificates are still rejected.
+    /// Returns a configuration that also accepts clients without a certificate. Invalid
+    /// certificates are still rejected.
     #[must_use]
     pub fn with_optional_client_auth(&self) -> Self {
         Self { config: self.optional_auth_config.clone(), ..self.clone() }
@@ -127,7 +131,8 @@ struct ClientVerifier {
 }
 
 impl ClientVerifier {
-    /// Returns the error for a certificate that is not on the allow-list. Clients display the resulting TLS alert to the user.
+    /// Returns the error for a certificate that is not on the allow-list. Clients display the
+    /// resulting TLS alert to the user.
     fn rejection_reason(&self, leaf: &CertificateDer<'_>) -> CertificateError {
         let Ok((_, parsed)) = X509Certificate::from_der(leaf) else {
             return CertificateError::BadEncoding;

@@ -1,5 +1,5 @@
-//! Accepted TLS connections for tonic. Every request carries the caller of its connection. If the caller is revoked,
-//! reads and writes on the open connection fail with `ConnectionAborted`.
+//! Accepted TLS connections for tonic. Every request carries the caller of its connection. If the
+//! caller is revoked, reads and writes on the open connection fail with `ConnectionAborted`.
 
 use std::io;
 use std::pin::Pin;

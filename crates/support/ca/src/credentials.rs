@@ -1,6 +1,6 @@
-//! Builds TLS 1.3 configurations and channels from a node identity. New connections use the current identity, so
-//! certificate renewal and root CA changes need no restart. Accepted connections are closed if the current root CAs no
-//! longer verify their certificates.
+//! Builds TLS 1.3 configurations and channels from a node identity. New connections use the current
+//! identity, so certificate renewal and root CA changes need no restart. Accepted connections are
+//! closed if the current root CAs no longer verify their certificates.
 
 use std::io;
 use std::sync::Arc;
@@ -63,7 +63,8 @@ impl Credentials {
         self.changes.subscribe()
     }
 
-    /// Uses `identity` for all new connections, and closes accepted connections that its root CAs do not verify.
+    /// Uses `identity` for all new connections, and closes accepted connections that its root CAs
+    /// do not verify.
     pub fn replace(&self, identity: Identity) {
         let trust = identity.trust_store();
         let previous = self.identity.swap(Arc::new(identity));
@@ -77,7 +78,8 @@ impl Credentials {
         }
     }
 
-    /// Closes accepted connections from callers that match `should_close`. Returns the number of connections closed.
+    /// Closes accepted connections from callers that match `should_close`. Returns the number of
+    /// connections closed.
     pub fn disconnect(&self, should_close: impl Fn(&Caller) -> bool) -> usize {
         self.open_connections.close_matching(|caller, _| should_close(caller))
     }
@@ -92,8 +94,8 @@ impl Credentials {
         &self.open_connections
     }
 
-    /// Builds the server configuration. Client certificates are optional, but a presented certificate must belong to
-    /// this cluster and be signed by a trusted root CA.
+    /// Builds the server configuration. Client certificates are optional, but a presented
+    /// certificate must belong to this cluster and be signed by a trusted root CA.
     pub fn server_tls(&self) -> Result<Arc<ServerConfig>, CaError> {
         let identity = self.identity();
         let mut config = ServerConfig::builder_with_provider(provider())
@@ -109,7 +111,8 @@ impl Credentials {
         Ok(Arc::new(config))
     }
 
-    /// Creates a channel to the manager at `addr` (`host:port`). The channel connects lazily and reconnects automatically.
+    /// Creates a channel to the manager at `addr` (`host:port`). The channel connects lazily and
+    /// reconnects automatically.
     pub fn manager_channel(&self, addr: &str) -> Result<Channel, CaError> {
         self.channel_with_server_name(addr, MANAGER_OU)
     }

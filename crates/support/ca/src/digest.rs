@@ -1,4 +1,5 @@
-//! Certificate digests, which identify root CAs in join tokens and node reports: SHA-256 encoded as 50 base 36 digits.
+//! Certificate digests, which identify root CAs in join tokens and node reports: SHA-256 encoded as
+//! 50 base 36 digits.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;

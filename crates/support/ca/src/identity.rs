@@ -1,5 +1,6 @@
-//! The local node identity and its persistence. The key and certificate share one file in the state directory, so a
-//! crash cannot leave a mismatched pair. The trusted root CAs are stored in a second file.
+//! The local node identity and its persistence. The key and certificate share one file in the state
+//! directory, so a crash cannot leave a mismatched pair. The trusted root CAs are stored in a
+//! second file.
 
 use std::fs;
 use std::io;
@@ -31,7 +32,8 @@ const LOCKED_END: &str = "-----END SWARM LOCKED KEY-----";
 /// Associated data used when wrapping the node key.
 const KEY_WRAP_CONTEXT: &str = "node tls key";
 
-/// Generates a private key and a certificate signing request. Returns the key as PEM and the request as DER.
+/// Generates a private key and a certificate signing request. Returns the key as PEM and the
+/// request as DER.
 pub fn new_csr() -> Result<(Zeroizing<String>, Vec<u8>), CaError> {
     let key = KeyPair::generate().map_err(|e| CaError::malformed("node key", e))?;
     let key = Zeroizing::new(key);
@@ -108,8 +110,8 @@ impl Identity {
         Ok(Self { root_pem: root_pem.to_owned(), trust_store, ..self.clone() })
     }
 
-    /// Validates a renewed identity and returns it. `next` must have the same node and cluster IDs and be signed by a
-    /// trusted root CA.
+    /// Validates a renewed identity and returns it. `next` must have the same node and cluster IDs
+    /// and be signed by a trusted root CA.
     pub fn validate_renewal(&self, next: Identity) -> Result<Identity, CaError> {
         if next.node_id != self.node_id || next.cluster_id != self.cluster_id {
             let message = format!(
@@ -134,8 +136,8 @@ impl Identity {
     pub fn renewal_time(&self, fraction: f64) -> SystemTime {
         let lifetime = self.not_after.duration_since(self.issued_at()).unwrap_or_default();
 
-        // After a load, the time of receipt is the file's modification time, which moves forward if the file is copied.
-        // Clamp it so that renewal is not postponed.
+        // After a load, the time of receipt is the file's modification time, which moves forward if
+        // the file is copied. Clamp it so that renewal is not postponed.
         let received_at = self.received_at.min(self.issued_at() + MAX_SKEW);
         received_at + lifetime.mul_f64(fraction)
     }
@@ -148,7 +150,8 @@ impl Identity {
         local_time > end
     }
 
-    /// Returns how many seconds the local clock was ahead of the managers' clock when the certificate was received.
+    /// Returns how many seconds the local clock was ahead of the managers' clock when the
+    /// certificate was received.
     pub(crate) fn clock_offset_secs(&self) -> i64 {
         clock_offset_secs(self.received_at, self.issued_at())
     }
@@ -163,7 +166,8 @@ impl Identity {
         }
     }
 
-    /// Returns the digest of the trusted root CA that directly signed the certificate, or an empty string if there is none.
+    /// Returns the digest of the trusted root CA that directly signed the certificate, or an empty
+    /// string if there is none.
     pub fn issuer_digest(&self) -> String {
         let leaf = self.certified_key.cert.first();
         leaf.and_then(|leaf| self.trust_store.issuer_digest(leaf)).unwrap_or_default()
@@ -177,7 +181,8 @@ impl Identity {
         Arc::clone(&self.trust_store)
     }
 
-    /// Loads the identity from `dir`, or returns `None` if it does not exist. Returns [`CaError::Locked`] if the key is locked.
+    /// Loads the identity from `dir`, or returns `None` if it does not exist. Returns
+    /// [`CaError::Locked`] if the key is locked.
     pub fn load(dir: &Path) -> Result<Option<Self>, CaError> {
         match Self::load_locked(dir, &[])? {
             Some(StoredIdentity::Unlocked(identity)) => Ok(Some(*identity)),
@@ -224,13 +229,14 @@ impl Identity {
         Ok(Some(StoredIdentity::Unlocked(Box::new(identity))))
     }
 
-    /// Saves only the trusted root CAs. The certificate file is not touched, because its modification time records when
-    /// the certificate was received.
+    /// Saves only the trusted root CAs. The certificate file is not touched, because its
+    /// modification time records when the certificate was received.
     pub fn save_roots(&self, dir: &Path) -> Result<(), CaError> {
         write_file(&dir.join(ROOT_FILE), 0o644, &self.root_pem)
     }
 
-    /// Saves the identity to `dir`. The root CA file is written first, because the identity exists only once the node file does.
+    /// Saves the identity to `dir`. The root CA file is written first, because the identity exists
+    /// only once the node file does.
     pub fn save(&self, dir: &Path) -> Result<(), CaError> {
         self.save_locked(dir, None)
     }

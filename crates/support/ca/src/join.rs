@@ -1,5 +1,5 @@
-//! Trust bootstrap for a joining node. The node fetches the remote root CA and verifies it against the join token before
-//! opening the channel that carries the token's secret.
+//! Trust bootstrap for a joining node. The node fetches the remote root CA and verifies it against
+//! the join token before opening the channel that carries the token's secret.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use crate::credentials::{anonymous_tls, connect_lazily};
 use crate::trust::{MAX_SKEW, TimeCheck, TrustStore, Verifier, provider, tls12_error};
 use crate::{CaError, JoinToken, Root};
 
-/// Fetches the root CA of the cluster at `addr` and verifies it against `token`. No secret is sent. During a rotation
-/// the cluster returns two root CAs, and the one matching the token is selected.
+/// Fetches the root CA of the cluster at `addr` and verifies it against `token`. No secret is sent.
+/// During a rotation the cluster returns two root CAs, and the one matching the token is selected.
 pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> {
     let verifier = Arc::new(InsecureVerifier(provider()));
     let channel = connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))?;
@@ -41,8 +41,8 @@ pub async fn fetch_root(addr: &str, token: &JoinToken) -> Result<Root, CaError> 
 pub async fn anonymous_channel(addr: &str, root: &Root) -> Result<Channel, CaError> {
     let trust = Arc::new(TrustStore::from_pem(root.certificate_pem())?);
 
-    // Tolerate a local clock that is ahead of the managers' by up to `MAX_SKEW`. Backdated certificates already cover a
-    // clock that is behind.
+    // Tolerate a local clock that is ahead of the managers' by up to `MAX_SKEW`. Backdated
+    // certificates already cover a clock that is behind.
     let max_offset = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
     let verifier = Arc::new(Verifier::new(trust, TimeCheck::Corrected(max_offset), None));
     connect_lazily(addr, MANAGER_OU, move || anonymous_tls(verifier.clone()))

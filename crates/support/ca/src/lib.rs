@@ -1,6 +1,8 @@
-//! Cluster PKI: the root CA, join tokens, node certificates, and the TLS 1.3 configurations and channels that use them.
+//! Cluster PKI: the root CA, join tokens, node certificates, and the TLS 1.3 configurations and
+//! channels that use them.
 //!
-//! This crate persists only the local node's identity. Cluster membership is controlled by the managers.
+//! This crate persists only the local node's identity. Cluster membership is controlled by the
+//! managers.
 #![forbid(unsafe_code)]
 
 mod backup_password;

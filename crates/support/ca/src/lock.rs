@@ -1,8 +1,9 @@
-//! Key wrapping for manager secrets at rest, and the keys held by administrators: `SWMKEY-1-…` unlocks managers and
-//! `SWMSNAP-1-…` decrypts snapshots.
+//! Key wrapping for manager secrets at rest, and the keys held by administrators: `SWMKEY-1-…`
+//! unlocks managers and `SWMSNAP-1-…` decrypts snapshots.
 //!
-//! This module provides only the cryptography; the caller decides when to lock a node. A wrapped secret is a 32-byte
-//! salt followed by the AES-256-GCM ciphertext and tag, encrypted with a key derived from the wrapping key and the salt.
+//! This module provides only the cryptography; the caller decides when to lock a node. A wrapped
+//! secret is a 32-byte salt followed by the AES-256-GCM ciphertext and tag, encrypted with a key
+//! derived from the wrapping key and the salt.
 
 use std::fmt::{Debug, Display, Formatter};
 use std::str::FromStr;
@@ -94,7 +95,8 @@ macro_rules! text_key {
 }
 
 text_key! {
-    /// Key that unlocks the managers of a cluster with autolock enabled. `Display` prints the key; `Debug` redacts it.
+    /// Key that unlocks the managers of a cluster with autolock enabled. `Display` prints the key;
+    /// `Debug` redacts it.
     UnlockKey, "SWMKEY-1-"
 }
 
@@ -103,7 +105,8 @@ text_key! {
     RecoveryKey, "SWMSNAP-1-"
 }
 
-/// Error returned when a secret cannot be unwrapped because the key is wrong or the data is corrupt.
+/// Error returned when a secret cannot be unwrapped because the key is wrong or the data is
+/// corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("decryption failed with this key")]
 pub struct WrongKey;
@@ -140,7 +143,8 @@ impl WrapKey {
         self.0.as_slice()
     }
 
-    /// Encrypts `plaintext`. `context` identifies the kind of secret and must match when decrypting.
+    /// Encrypts `plaintext`. `context` identifies the kind of secret and must match when
+    /// decrypting.
     pub fn wrap(&self, context: &str, plaintext: &[u8]) -> Result<Vec<u8>, CaError> {
         let salt = random_bytes()?;
         let key = self.derive_key(&salt).map_err(|_| encryption_failed())?;
@@ -181,7 +185,8 @@ fn encryption_failed() -> CaError {
     CaError::malformed("secret", "encryption failed")
 }
 
-/// Returns a constant nonce. This is safe because each salt derives a different key, which is used only once.
+/// Returns a constant nonce. This is safe because each salt derives a different key, which is used
+/// only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

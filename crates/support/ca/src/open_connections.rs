@@ -1,5 +1,5 @@
-//! Registry of open accepted connections. Certificates are verified only during the handshake, so the connections of a
-//! node that is later removed or demoted must be closed explicitly.
+//! Registry of open accepted connections. Certificates are verified only during the handshake, so
+//! the connections of a node that is later removed or demoted must be closed explicitly.
 
 use std::collections::HashMap;
 use std::pin::Pin;

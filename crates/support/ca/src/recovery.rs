@@ -1,5 +1,6 @@
-//! Recovery from an expired node certificate. The node obtains a new certificate by proving possession of the expired
-//! certificate's key. The managers separately check that it is still a member.
+//! Recovery from an expired node certificate. The node obtains a new certificate by proving
+//! possession of the expired certificate's key. The managers separately check that it is still a
+//! member.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::{KeyPair, SigningKey};
@@ -34,9 +35,9 @@ pub fn prove(identity: &Identity, csr_der: &[u8]) -> Result<Vec<u8>, CaError> {
     key.sign(&message).map_err(|e| CaError::malformed("proof of the node key", e))
 }
 
-/// Verifies that `chain_pem` was issued to a node of `cluster_id` by a root CA in `roots_pem`, ignoring validity dates,
-/// and that the caller holds its key. Replaying a request is harmless, because the new certificate is useless without
-/// the new key.
+/// Verifies that `chain_pem` was issued to a node of `cluster_id` by a root CA in `roots_pem`,
+/// ignoring validity dates, and that the caller holds its key. Replaying a request is harmless,
+/// because the new certificate is useless without the new key.
 pub fn check(
     chain_pem: &str,
     csr_der: &[u8],
@@ -69,8 +70,9 @@ fn invalid_certificate(reason: impl ToString) -> CaError {
     CaError::malformed("expired certificate", reason)
 }
 
-/// Creates a channel to the manager at `addr` for a node without a valid certificate. The manager's certificate may also
-/// have expired, so only its signatures are verified against the root CAs of `identity`.
+/// Creates a channel to the manager at `addr` for a node without a valid certificate. The manager's
+/// certificate may also have expired, so only its signatures are verified against the root CAs of
+/// `identity`.
 pub fn recovery_channel(addr: &str, identity: &Identity) -> Result<Channel, CaError> {
     let trust = identity.trust_store();
     let verifier = Verifier::new(trust, TimeCheck::Skip, Some(&identity.cluster_id));

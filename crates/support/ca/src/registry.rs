@@ -1,5 +1,6 @@
-//! Certificates of the cluster registry and its caches. Each has its own CA instead of the root CA, so a registry cannot
-//! impersonate a node or a Docker API listener, and clients keep trusting it when its certificate is replaced.
+//! Certificates of the cluster registry and its caches. Each has its own CA instead of the root CA,
+//! so a registry cannot impersonate a node or a Docker API listener, and clients keep trusting it
+//! when its certificate is replaced.
 
 use std::time::{Duration, SystemTime};
 

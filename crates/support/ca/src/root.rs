@@ -1,4 +1,5 @@
-//! The cluster's root CA, which signs all other certificates. Uses ECDSA P-256 unless the user supplies a CA.
+//! The cluster's root CA, which signs all other certificates. Uses ECDSA P-256 unless the user
+//! supplies a CA.
 
 use std::time::{Duration, SystemTime};
 
@@ -90,13 +91,14 @@ impl Root {
         self.key_pem.as_ref().map(|key| key.as_str())
     }
 
-    /// Returns the digest pinned by join tokens: the SHA-256 of the DER certificate as 50 base 36 digits.
+    /// Returns the digest pinned by join tokens: the SHA-256 of the DER certificate as 50 base 36
+    /// digits.
     pub fn digest(&self) -> String {
         der_digest(&self.certificate)
     }
 
-    /// Calls `build` with this CA as the issuer and returns the signed certificate as PEM. The key is parsed for each
-    /// call and zeroized afterward.
+    /// Calls `build` with this CA as the issuer and returns the signed certificate as PEM. The key
+    /// is parsed for each call and zeroized afterward.
     fn sign(
         &self,
         context: &'static str,

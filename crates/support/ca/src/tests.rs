@@ -58,7 +58,8 @@ fn worker(root: &Root) -> Credentials {
     TestNode::new("w1", NodeRole::Worker).issued_by(root)
 }
 
-/// Connects a client configured with `tls` to `server`. Returns the server-side and client-side results.
+/// Connects a client configured with `tls` to `server`. Returns the server-side and client-side
+/// results.
 async fn connect(
     server: &Credentials,
     tls: ClientConfig,

@@ -1,5 +1,5 @@
-//! Join tokens in the format `SWMTKN-1-<root CA digest>-<secret>`, with 50 and 25 base 36 digits respectively. The
-//! digest lets a joining node verify the root CA before it sends the secret.
+//! Join tokens in the format `SWMTKN-1-<root CA digest>-<secret>`, with 50 and 25 base 36 digits
+//! respectively. The digest lets a joining node verify the root CA before it sends the secret.
 
 use std::fmt::{Display, Formatter};
 use std::str::FromStr;

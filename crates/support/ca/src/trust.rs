@@ -1,7 +1,8 @@
 //! Peer certificate verification: chain, name, role and cluster ID.
 //!
-//! To tolerate clock skew, a certificate is accepted if it is valid either by the host clock or by the host clock
-//! corrected for its offset to the managers. The offset is measured when the local node's certificate is issued.
+//! To tolerate clock skew, a certificate is accepted if it is valid either by the host clock or by
+//! the host clock corrected for its offset to the managers. The offset is measured when the local
+//! node's certificate is issued.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -91,7 +92,8 @@ impl TrustStore {
     }
 }
 
-/// Returns the last second of the certificate's validity period, at which its issuers are also valid.
+/// Returns the last second of the certificate's validity period, at which its issuers are also
+/// valid.
 fn last_valid_time(leaf: &CertificateDer<'_>) -> Result<UnixTime, Error> {
     let subject = Subject::from_der(leaf).map_err(|e| Error::General(e.to_string()))?;
     let last = u64::try_from(subject.not_after - 1).unwrap_or(0);
@@ -148,7 +150,8 @@ impl Verifier {
         }
     }
 
-    /// Verifies the chain at `now`. If only the dates are invalid, retries with the clock corrected by `offset` seconds.
+    /// Verifies the chain at `now`. If only the dates are invalid, retries with the clock corrected
+    /// by `offset` seconds.
     fn verify_with_clock_offset(
         &self,
         leaf: &CertificateDer<'_>,
@@ -300,7 +303,8 @@ pub(crate) fn parse_chain(pem: &str) -> Result<Vec<CertificateDer<'static>>, CaE
     certificates.collect::<Result<_, _>>().map_err(|e| CaError::malformed("certificate", e))
 }
 
-/// Returns how many seconds `local` is ahead of `remote`, clamped to [`MAX_SKEW`] in both directions.
+/// Returns how many seconds `local` is ahead of `remote`, clamped to [`MAX_SKEW`] in both
+/// directions.
 pub(crate) fn clock_offset_secs(local: SystemTime, remote: SystemTime) -> i64 {
     let max = i64::try_from(MAX_SKEW.as_secs()).unwrap_or(i64::MAX);
     (unix_secs(local) - unix_secs(remote)).clamp(-max, max)

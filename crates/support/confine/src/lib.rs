@@ -1,8 +1,9 @@
 //! Confinement of a helper process to the directories of its job.
 //!
-//! The root directory becomes a read-only tmpfs that contains only those directories, mounted so that devices cannot be opened
-//! and, by default, symbolic links are not followed. A process may remain root in order to preserve owners and extended
-//! attributes, and `syscalls` prevents any other use of its capabilities.
+//! The root directory becomes a read-only tmpfs that contains only those directories, mounted so
+//! that devices cannot be opened and, by default, symbolic links are not followed. A process may
+//! remain root in order to preserve owners and extended attributes, and `syscalls` prevents any
+//! other use of its capabilities.
 #![forbid(unsafe_code)]
 
 mod mounts;
@@ -44,8 +45,8 @@ pub struct Directory {
     pub writable: bool,
 }
 
-/// Closes all descriptors except the standard streams, because an inherited one could lead out of the new root. Must be called
-/// before the process opens a file.
+/// Closes all descriptors except the standard streams, because an inherited one could lead out of
+/// the new root. Must be called before the process opens a file.
 pub fn close_inherited_descriptors() -> io::Result<()> {
     let mut descriptors: Vec<RawFd> = Vec::new();
     for entry in fs::read_dir("/proc/self/fd")? {
@@ -69,7 +70,8 @@ pub struct Confinement {
     pub files: Vec<(PathBuf, Vec<u8>)>,
     /// Whether TCP and UDP clients can use the process's network namespace.
     pub allow_network: bool,
-    /// Whether the host's programs can be run. Requires `user`, and a PID namespace of the process's own.
+    /// Whether the host's programs can be run. Requires `user`, and a PID namespace of the
+    /// process's own.
     pub allow_programs: bool,
     /// Whether symbolic links in `directories` are followed.
     pub follow_symlinks: bool,
@@ -157,8 +159,8 @@ fn switch_user(id: u32) -> nix::Result<()> {
     nix::sys::prctl::set_dumpable(false)
 }
 
-/// Returns the possible locations of the system's trusted certificates, in order of precedence. Those that exist are also
-/// available to a confined process that may use the network.
+/// Returns the possible locations of the system's trusted certificates, in order of precedence.
+/// Those that exist are also available to a confined process that may use the network.
 pub fn ca_bundles() -> impl Iterator<Item = PathBuf> {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     configured.into_iter().chain(CA_BUNDLES.map(PathBuf::from))
@@ -174,8 +176,8 @@ fn read_network_files() -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// Opens the directory `relative` in `base`, and optionally creates it. Symbolic links in `relative` are rejected, because
-/// other nodes can write to a shared backup target.
+/// Opens the directory `relative` in `base`, and optionally creates it. Symbolic links in
+/// `relative` are rejected, because other nodes can write to a shared backup target.
 pub fn open_beneath(base: &Path, relative: &Path, create: bool) -> io::Result<OwnedFd> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let mut dir = rustix::fs::open(base, flags, Mode::empty())?;

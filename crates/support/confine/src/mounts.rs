@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 
-/// Mount point of the new root until it replaces the old one. It exists on every host and contains no data.
+/// Mount point of the new root until it replaces the old one. It exists on every host and contains
+/// no data.
 pub const STAGING_ROOT: &str = "/proc";
 
 /// Returns the location of `path` in the new root, and creates its parent directories.

@@ -1,4 +1,5 @@
-//! Seccomp allow-list for file operations, threads and, optionally, TCP and UDP clients and child processes.
+//! Seccomp allow-list for file operations, threads and, optionally, TCP and UDP clients and child
+//! processes.
 
 use libseccomp::error::SeccompError;
 use libseccomp::{ScmpAction, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext, ScmpSyscall};
@@ -28,7 +29,8 @@ const PROGRAMS: &str = "\
     set_tid_address setgid setitimer setresgid setresuid setuid tgkill time utime utimes vfork \
     wait4 waitid";
 
-/// Installs the filter. Other system calls fail with `ENOSYS`, which makes libraries use their fallbacks.
+/// Installs the filter. Other system calls fail with `ENOSYS`, which makes libraries use their
+/// fallbacks.
 pub fn restrict(allow_network: bool, allow_programs: bool) -> Result<(), SeccompError> {
     let mut filter = ScmpFilterContext::new(ScmpAction::Errno(libc::ENOSYS))?;
 

@@ -1,8 +1,8 @@
-//! Atomic file replacement. Readers observe either the old or the new content, even after a power loss, and always the
-//! new content once the write has returned.
+//! Atomic file replacement. Readers observe either the old or the new content, even after a power
+//! loss, and always the new content once the write has returned.
 //!
-//! Crates such as `tempfile` use a random name for each temporary file, so every crash would leak a file that may contain a key.
-//! This module uses a fixed name that the next write reuses.
+//! Crates such as `tempfile` use a random name for each temporary file, so every crash would leak a
+//! file that may contain a key. This module uses a fixed name that the next write reuses.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -18,16 +18,16 @@ use crate::with_reserved_space;
 #[cfg(not(any(test, feature = "power-loss")))]
 fn record_step(_path: &Path, _unsynced: Option<&Path>) {}
 
-/// Atomically creates or replaces the file at `path` with the specified content and mode. Uses reserved space if the
-/// disk is full. The parent directory must exist.
+/// Atomically creates or replaces the file at `path` with the specified content and mode. Uses
+/// reserved space if the disk is full. The parent directory must exist.
 ///
 /// Returns the file, open for writing and positioned at the end.
 pub fn write_atomic(path: &Path, mode: u32, data: &[u8]) -> io::Result<File> {
     with_reserved_space(path, || write_atomic_with(path, mode, |file| file.write_all(data)))
 }
 
-/// Like [`write_atomic`], but does not sync. Intended for data that is obsolete after a reboot: the replacement is only
-/// atomic while the system is running.
+/// Like [`write_atomic`], but does not sync. Intended for data that is obsolete after a reboot: the
+/// replacement is only atomic while the system is running.
 pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()> {
     with_reserved_space(path, || {
         let (temp, file) = write_temp(path, mode, |file| file.write_all(data))?;
@@ -36,8 +36,9 @@ pub fn write_atomic_nosync(path: &Path, mode: u32, data: &[u8]) -> io::Result<()
     })
 }
 
-/// Like [`write_atomic`], but calls `write` to produce the content and does not use reserved space. Wrap the call in
-/// [`with_reserved_space`] if it must succeed on a full disk. The old file is unchanged on error.
+/// Like [`write_atomic`], but calls `write` to produce the content and does not use reserved space.
+/// Wrap the call in [`with_reserved_space`] if it must succeed on a full disk. The old file is
+/// unchanged on error.
 pub fn write_atomic_with(
     path: &Path,
     mode: u32,
@@ -55,13 +56,14 @@ pub fn write_atomic_with(
     record_step(path, None);
     sync_parent_dir(path)?;
 
-    // Release the lock explicitly. Otherwise the next write would block until the caller closes the returned file.
+    // Release the lock explicitly. Otherwise the next write would block until the caller closes the
+    // returned file.
     file.unlock()?;
     Ok(file)
 }
 
-/// Writes the new content to a temporary file next to `path`. The temporary file is returned locked, and must stay
-/// locked until it has been renamed.
+/// Writes the new content to a temporary file next to `path`. The temporary file is returned
+/// locked, and must stay locked until it has been renamed.
 fn write_temp(
     path: &Path,
     mode: u32,
@@ -83,7 +85,8 @@ fn discard(temp: &Path) {
     let _ = fs::remove_file(temp);
 }
 
-/// Durably renames a file or directory. The content must already be synced, and both paths must be on the same filesystem.
+/// Durably renames a file or directory. The content must already be synced, and both paths must be
+/// on the same filesystem.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     record_step(to, None);
@@ -102,7 +105,8 @@ fn temp_path(path: &Path) -> PathBuf {
     temp.into()
 }
 
-/// Opens and locks the temporary file, blocking other threads and processes that replace the same file.
+/// Opens and locks the temporary file, blocking other threads and processes that replace the same
+/// file.
 fn open_locked(temp: &Path, mode: u32) -> io::Result<File> {
     loop {
         let file =

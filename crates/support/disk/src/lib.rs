@@ -1,10 +1,12 @@
 //! Crash-safe file writes and disk pressure handling.
 //!
-//! - Free space measurement, and the pressure levels at which images, logs and new objects are rejected.
+//! - Free space measurement, and the pressure levels at which images, logs and new objects are
+//!   rejected.
 //! - Reserved space for writes that must succeed on a full disk.
 //! - Atomic file replacement, and removal of untrusted directory trees.
 //!
-//! This crate does not enforce the levels; callers check for free space before writing. All functions are blocking.
+//! This crate does not enforce the levels; callers check for free space before writing. All
+//! functions are blocking.
 #![forbid(unsafe_code)]
 
 mod atomic_write;
@@ -40,16 +42,17 @@ pub enum Level {
     Full,
 }
 
-/// Thresholds as `(level, divisor, bytes)`. A level is reached when the free space is below both `total / divisor` and
-/// `bytes`. Without the absolute limit, a large disk would be reported as full while it still has space for another
-/// image.
+/// Thresholds as `(level, divisor, bytes)`. A level is reached when the free space is below both
+/// `total / divisor` and `bytes`. Without the absolute limit, a large disk would be reported as
+/// full while it still has space for another image.
 const THRESHOLDS: [(Level, u64, u64); 3] = [
     (Level::Full, 40, 64 * MIB),
     (Level::Critical, 20, 256 * MIB),
     (Level::Warning, 10, 2048 * MIB),
 ];
 
-/// Number of free inodes below which a disk is full. Below twice this number, the level is critical.
+/// Number of free inodes below which a disk is full. Below twice this number, the level is
+/// critical.
 const MIN_FREE_INODES: u64 = 256;
 
 /// Free space on the filesystem that contains a directory.
@@ -164,8 +167,8 @@ impl Display for InsufficientSpace {
     }
 }
 
-/// Fails if the filesystem of `dir` has reached `level`. Succeeds if the free space cannot be determined, in which case
-/// a later write may fail.
+/// Fails if the filesystem of `dir` has reached `level`. Succeeds if the free space cannot be
+/// determined, in which case a later write may fail.
 pub fn check_space(dir: &Path, level: Level) -> Result<(), InsufficientSpace> {
     check_space_for(dir, level, 0)
 }

@@ -1,8 +1,9 @@
 //! Power loss simulation for tests: captures the possible disk states at each step of a write.
 //!
-//! [`write_atomic_with`](crate::write_atomic_with) and [`rename`](crate::rename) report their steps to this module.
-//! While a directory is being recorded, each step copies it in the state that a power loss could produce, with unsynced
-//! files empty or truncated. Requires the `power-loss` feature.
+//! [`write_atomic_with`](crate::write_atomic_with) and [`rename`](crate::rename) report their steps
+//! to this module. While a directory is being recorded, each step copies it in the state that a
+//! power loss could produce, with unsynced files empty or truncated. Requires the `power-loss`
+//! feature.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

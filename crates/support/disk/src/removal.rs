@@ -1,7 +1,9 @@
-//! Blocking recursive removal of untrusted directory trees, such as container and image filesystems.
+//! Blocking recursive removal of untrusted directory trees, such as container and image
+//! filesystems.
 //!
-//! The standard library uses a stack frame and a file descriptor per level, so 100,000 nested directories would crash
-//! the daemon. This module moves directories deeper than [`MAX_DEPTH`] to the top level before removing them.
+//! The standard library uses a stack frame and a file descriptor per level, so 100,000 nested
+//! directories would crash the daemon. This module moves directories deeper than [`MAX_DEPTH`] to
+//! the top level before removing them.
 
 use std::ffi::{CStr, CString};
 use std::fs::{self, File};
@@ -12,7 +14,8 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, open, openat, renameat, unlinkat};
 use rustix::io::Errno;
 
-/// Maximum recursion depth, which few applications exceed. Each level uses one file descriptor and less than a page of stack.
+/// Maximum recursion depth, which few applications exceed. Each level uses one file descriptor and
+/// less than a page of stack.
 const MAX_DEPTH: u32 = 64;
 const OPEN_FLAGS: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
@@ -33,7 +36,8 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes the entries of a directory `level` levels below `top`. Returns `false` if it was already empty.
+/// Removes the entries of a directory `level` levels below `top`. Returns `false` if it was already
+/// empty.
 fn remove_entries(
     dir: &File,
     level: u32,
@@ -70,7 +74,8 @@ fn ignore_not_found(result: rustix::io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// Moves a deeply nested directory directly into `top`, under the first unused name in `spare_names`.
+/// Moves a deeply nested directory directly into `top`, under the first unused name in
+/// `spare_names`.
 fn move_to_top(
     dir: &File,
     name: &CStr,

@@ -1,5 +1,5 @@
-//! Reserve file that preallocates disk space. Writes that must succeed on a full disk shrink the file in steps, and the
-//! file is restored once space is available again.
+//! Reserve file that preallocates disk space. Writes that must succeed on a full disk shrink the
+//! file in steps, and the file is restored once space is available again.
 //!
 //! The file length is the only state, so all processes on the node can share the reserve.
 
@@ -62,8 +62,8 @@ fn write_zeros(file: &mut File, mut bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Calls `write`, which creates or replaces a file on the same filesystem as `path`. If the disk is full, shrinks the
-/// reserve and retries until the reserve is exhausted.
+/// Calls `write`, which creates or replaces a file on the same filesystem as `path`. If the disk is
+/// full, shrinks the reserve and retries until the reserve is exhausted.
 pub fn with_reserved_space<T>(
     path: &Path,
     mut write: impl FnMut() -> io::Result<T>,

@@ -50,8 +50,8 @@ impl GitClient {
     /// Returns the ID of the commit that the ref points to. Downloads no objects, and does not
     /// contact the server for a commit ID.
     ///
-    /// Including all child processes, a call takes about 25 ms of CPU time over HTTP, 30 ms over SSH,
-    /// and 50 ms over HTTPS, where `git` parses the system's certificates.
+    /// Including all child processes, a call takes about 25 ms of CPU time over HTTP, 30 ms over
+    /// SSH, and 50 ms over HTTPS, where `git` parses the system's certificates.
     pub async fn resolve(&self, repository: &Repository) -> Result<String, SourceError> {
         repository.validate()?;
         if is_commit_id(&repository.git_ref) {

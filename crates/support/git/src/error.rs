@@ -17,11 +17,13 @@ pub enum ErrorKind {
     RefNotFound,
     /// The commit or the submitted files are invalid, or exceed a limit.
     InvalidContent,
-    /// `swarmd-stack`, `git` or `ssh` is missing or failed for a reason that is unrelated to the input.
+    /// `swarmd-stack`, `git` or `ssh` is missing or failed for a reason that is unrelated to the
+    /// input.
     Internal,
 }
 
-/// Error returned if a source cannot be read. The message contains no credentials, and has one line per Compose error.
+/// Error returned if a source cannot be read. The message contains no credentials, and has one line
+/// per Compose error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct SourceError {
@@ -45,7 +47,8 @@ impl SourceError {
         Self::new(ErrorKind::Internal, format!("failed to {action}: {error}"))
     }
 
-    /// Returns whether the same commit may succeed later, because the error concerns the server, the access to it or this host.
+    /// Returns whether the same commit may succeed later, because the error concerns the server,
+    /// the access to it or this host.
     pub fn is_transient(&self) -> bool {
         self.kind != ErrorKind::InvalidContent
     }

@@ -1,5 +1,6 @@
-//! The Git client of the builder and of followed stacks. Repositories and their servers are hostile,
-//! so `git` runs in `swarmd-stack`, confined and without privileges. See `docs/design/stacks.md`.
+//! The Git client of the builder and of followed stacks. Repositories and their servers are
+//! hostile, so `git` runs in `swarmd-stack`, confined and without privileges. See
+//! `docs/design/stacks.md`.
 //!
 //! - [`GitClient`]: resolves refs and fetches commits.
 //! - [`Process`], [`protocol`] and [`limits`]: the connection to `swarmd-stack`, on which

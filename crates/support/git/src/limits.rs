@@ -19,7 +19,8 @@ pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const FETCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout and CPU time limit of a clone, whose size only the disk limits.
 pub const CLONE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Timeout for any other response. It exceeds the CPU time limit, so that only a busy host reaches it.
+/// Timeout for any other response. It exceeds the CPU time limit, so that only a busy host reaches
+/// it.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Limits the memory and CPU time of this process and its children, and disables core dumps.
@@ -30,7 +31,8 @@ pub fn apply(cpu_seconds: u64) -> io::Result<()> {
         (Resource::RLIMIT_CORE, 0),
     ] {
         let (_, hard) = getrlimit(resource)?;
-        // The soft limit on CPU time sends SIGXCPU, which identifies the cause. The hard limit sends SIGKILL.
+        // The soft limit on CPU time sends SIGXCPU, which identifies the cause. The hard limit
+        // sends SIGKILL.
         let margin = if resource == Resource::RLIMIT_CPU { 1 } else { 0 };
         setrlimit(resource, hard.min(max), hard.min(max + margin))?;
     }

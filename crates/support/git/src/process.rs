@@ -155,7 +155,8 @@ impl Process {
             return SourceError::internal("read the files", output);
         };
 
-        // A failed allocation or stack overflow aborts, and the CPU time limit sends SIGXCPU. The sender of SIGKILL is unknown.
+        // A failed allocation or stack overflow aborts, and the CPU time limit sends SIGXCPU. The
+        // sender of SIGKILL is unknown.
         match status.signal().and_then(|signal| Signal::try_from(signal).ok()) {
             Some(Signal::SIGABRT | Signal::SIGSEGV | Signal::SIGXCPU) => {
                 SourceError::invalid_content(format!(
@@ -181,7 +182,8 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The ID is only available until the process is reaped, so it cannot refer to another process group.
+        // The ID is only available until the process is reaped, so it cannot refer to another
+        // process group.
         if let Some(id) = self.child.id().and_then(|id| i32::try_from(id).ok()) {
             let _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
         }

@@ -1,6 +1,6 @@
-//! Messages between the daemon and `swarmd-stack`, on the standard input and output of the process. Each frame has a
-//! 32-bit length.
-//! A request is one JSON frame, and a response is a JSON frame with a `Result<T, SourceError>`.
+//! Messages between the daemon and `swarmd-stack`, on the standard input and output of the process.
+//! Each frame has a 32-bit length. A request is one JSON frame, and a response is a JSON frame with
+//! a `Result<T, SourceError>`.
 //!
 //! | Subcommand | Request | Response |
 //! |---|---|---|
@@ -46,7 +46,8 @@ pub struct GitResponse {
     pub omitted: Vec<OmittedPath>,
 }
 
-/// A path whose content is not stored in the repository, and is therefore missing from the checkout.
+/// A path whose content is not stored in the repository, and is therefore missing from the
+/// checkout.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OmittedPath {
     pub path: PathBuf,
@@ -71,7 +72,8 @@ pub struct CloneRequest {
     pub keep_git_dir: bool,
 }
 
-/// The process's end of the connection. It has no buffer, so a child process can continue on the same streams.
+/// The process's end of the connection. It has no buffer, so a child process can continue on the
+/// same streams.
 #[derive(Debug)]
 pub struct Channel {
     input: File,

@@ -10,8 +10,8 @@ use crate::error::{ErrorKind, SourceError};
 pub struct Repository {
     /// An `https://`, `http://` or `ssh://` URL, or `[USER@]HOST:PATH`.
     pub url: String,
-    /// A branch, a tag, a name that starts with `refs/`, or a full commit ID. If empty, the default branch. A branch takes
-    /// precedence over a tag of the same name.
+    /// A branch, a tag, a name that starts with `refs/`, or a full commit ID. If empty, the default
+    /// branch. A branch takes precedence over a tag of the same name.
     pub git_ref: String,
     pub credentials: Option<Credentials>,
     /// Host keys of the SSH server, in the format of `known_hosts`.

@@ -1,7 +1,8 @@
-//! Truncates untrusted text for use in messages, such as archive entry names and registry responses.
+//! Truncates untrusted text for use in messages, such as archive entry names and registry
+//! responses.
 //!
-//! Messages are sent to managers, logs and terminals, so they include only a prefix of the text, with control characters
-//! escaped.
+//! Messages are sent to managers, logs and terminals, so they include only a prefix of the text,
+//! with control characters escaped.
 
 /// Maximum length of an excerpt in bytes, before escaping.
 const MAX_LEN: usize = 100;

@@ -1,4 +1,5 @@
-//! The daemon's control connection to a helper process. Requests are sequential and may carry file descriptors.
+//! The daemon's control connection to a helper process. Requests are sequential and may carry file
+//! descriptors.
 
 use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
@@ -63,8 +64,8 @@ impl<P: Protocol> Client<P> {
         })
     }
 
-    /// Connects and waits until the process responds. A hung process is killed, and the error is then
-    /// one of [`is_disconnected`]. Fails with `TimedOut` if the host is too busy for a minute.
+    /// Connects and waits until the process responds. A hung process is killed, and the error is
+    /// then one of [`is_disconnected`]. Fails with `TimedOut` if the host is too busy for a minute.
     pub fn connect_checked(socket_path: &Path) -> io::Result<Self> {
         let mut client = Self::connect(socket_path)?;
         Self::probe()?.check(&mut client.stream)?;
@@ -80,12 +81,14 @@ impl<P: Protocol> Client<P> {
         &self.socket_path
     }
 
-    /// Returns `false` if a request received no response or the process is known to have closed the connection.
+    /// Returns `false` if a request received no response or the process is known to have closed the
+    /// connection.
     pub fn is_open(&self) -> bool {
         self.failure.is_none()
     }
 
-    /// Sends a request and waits for the response. Returns an error if the process rejects the request.
+    /// Sends a request and waits for the response. Returns an error if the process rejects the
+    /// request.
     pub fn call(
         &mut self,
         request: &P,

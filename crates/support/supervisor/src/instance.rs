@@ -20,7 +20,8 @@ impl<P: Protocol> Instance<P> {
         Self { supervisor, socket_path, client: None }
     }
 
-    /// Returns the connection to the process. Reconnects if it was lost, and starts the process if it is not running.
+    /// Returns the connection to the process. Reconnects if it was lost, and starts the process if
+    /// it is not running.
     pub fn client(&mut self) -> io::Result<&mut Client<P>> {
         let client = match self.take_running()? {
             Some(client) => client,
@@ -36,7 +37,8 @@ impl<P: Protocol> Instance<P> {
 
     /// Stops the process if it is running.
     pub fn stop(&mut self) -> io::Result<()> {
-        // A process that cannot be reached is treated as not running, like one that was never started.
+        // A process that cannot be reached is treated as not running, like one that was never
+        // started.
         let Ok(Some(client)) = self.take_running() else { return Ok(()) };
         self.supervisor.stop(client)
     }

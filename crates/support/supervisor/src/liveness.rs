@@ -44,8 +44,8 @@ pub(crate) struct Probe {
 impl Probe {
     /// Waits until the process responds on `stream`, which must not be used after an error.
     ///
-    /// A hung process is killed, and the error is `ConnectionReset`, as if it had crashed. A starved
-    /// process keeps running, and the error is `TimedOut`.
+    /// A hung process is killed, and the error is `ConnectionReset`, as if it had crashed. A
+    /// starved process keeps running, and the error is `TimedOut`.
     pub fn check(&self, stream: &mut UnixStream) -> io::Result<()> {
         send_message(stream, &self.request, &[])?;
 

@@ -1,4 +1,5 @@
-//! A directory with one control socket for each process of a helper. There are several processes during an upgrade.
+//! A directory with one control socket for each process of a helper. There are several processes
+//! during an upgrade.
 
 use std::fs;
 use std::io;

@@ -22,13 +22,15 @@ pub struct Supervisor {
     command: Vec<OsString>,
     spawn: Box<dyn Fn(Command) -> io::Result<Child> + Send>,
     on_exit: Option<Arc<dyn Fn() + Send + Sync>>,
-    /// Time at which the last process was started. `None` if the start failed or the process was stopped on purpose.
+    /// Time at which the last process was started. `None` if the start failed or the process was
+    /// stopped on purpose.
     started_at: Option<Instant>,
     backoff: Delays,
 }
 
 impl Supervisor {
-    /// Creates a supervisor. `command` is the binary and its arguments, to which the control socket path is appended.
+    /// Creates a supervisor. `command` is the binary and its arguments, to which the control socket
+    /// path is appended.
     pub fn new(command: Vec<OsString>) -> Self {
         let spawn = Box::new(|mut command: Command| command.spawn());
         Self { command, spawn, on_exit: None, started_at: None, backoff: RESTART_BACKOFF.delays() }
@@ -39,12 +41,14 @@ impl Supervisor {
         Self { spawn: Box::new(spawn), ..self }
     }
 
-    /// Sets a function that is called when a process exits or closes its connection while its [`Client`] exists.
+    /// Sets a function that is called when a process exits or closes its connection while its
+    /// [`Client`] exists.
     pub fn on_exit(self, on_exit: impl Fn() + Send + Sync + 'static) -> Self {
         Self { on_exit: Some(Arc::new(on_exit)), ..self }
     }
 
-    /// Returns the identity of the installed binary. A process that reports a different one is outdated.
+    /// Returns the identity of the installed binary. A process that reports a different one is
+    /// outdated.
     pub fn binary_id(&self) -> io::Result<BinaryId> {
         match self.command.first() {
             Some(binary) => BinaryId::from_path(Path::new(binary)),
@@ -80,8 +84,9 @@ impl Supervisor {
         Ok(Some(client))
     }
 
-    /// Starts a process and waits until it accepts connections. The start is delayed if the previous process exited soon
-    /// after it was started. A failed start is reported without delay, and the caller decides when to retry.
+    /// Starts a process and waits until it accepts connections. The start is delayed if the
+    /// previous process exited soon after it was started. A failed start is reported without delay,
+    /// and the caller decides when to retry.
     pub fn start<P: Protocol>(&mut self, socket_path: &Path) -> io::Result<Client<P>> {
         let uptime = self.started_at.take().map(|started_at| started_at.elapsed());
         thread::sleep(self.restart_delay(uptime));

@@ -227,7 +227,8 @@ impl State {
         task
     }
 
-    /// Returns node and service usage: several hours of samples if `with_history` is set, otherwise one sample.
+    /// Returns node and service usage: several hours of samples if `with_history` is set, otherwise
+    /// one sample.
     pub fn usage(&self, with_history: bool) -> GetUsageResponse {
         let count = if with_history { 900 } else { 1 };
         let series = |index: usize, id: &String| {
@@ -275,7 +276,8 @@ impl State {
 }
 
 impl FakeCluster {
-    /// Creates a cluster with the specified numbers of nodes and services, and approximately `tasks` tasks.
+    /// Creates a cluster with the specified numbers of nodes and services, and approximately
+    /// `tasks` tasks.
     pub fn new(nodes: usize, tasks: usize, services: usize) -> Self {
         let cluster = Cluster {
             spec: Some(ClusterSpec { annotations: annotations("prod", ""), ..Default::default() }),

@@ -1,5 +1,6 @@
-//! Serves the web UI for a simulated cluster: `cargo run -p swarm-web-ui --example demo -- 3 40 8`. The arguments are
-//! the numbers of nodes, tasks and services. The cluster changes every few seconds, unless the last argument is `still`.
+//! Serves the web UI for a simulated cluster: `cargo run -p swarm-web-ui --example demo -- 3 40 8`.
+//! The arguments are the numbers of nodes, tasks and services. The cluster changes every few
+//! seconds, unless the last argument is `still`.
 #![allow(clippy::expect_used, reason = "the example may panic on errors")]
 
 mod fake_cluster;

@@ -33,7 +33,8 @@ impl<'a> ServiceSummary<'a> {
         }
     }
 
-    /// Describes the rollout if an update is in progress, or if it was paused, was rolled back or failed.
+    /// Describes the rollout if an update is in progress, or if it was paused, was rolled back or
+    /// failed.
     pub fn update_summary(&self) -> Option<String> {
         let rollout = self.rollout?;
         let progress = format!("{} of {} done", rollout.done, rollout.total);

@@ -48,7 +48,8 @@ impl TaskStyle {
     }
 }
 
-/// Returns whether the cluster map page shows the task, because it should be running or is still on its node.
+/// Returns whether the cluster map page shows the task, because it should be running or is still on
+/// its node.
 pub fn is_on_map(task: &Task) -> bool {
     let has_finished = task.state() == TaskState::Complete;
     (task.should_run() && !has_finished) || task.occupies_node()

@@ -23,12 +23,13 @@ use crate::view::View;
 /// Content Security Policy that allows only same-origin resources and forbids framing.
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
-/// Policy for the terminal page, which also allows the inline styles that the terminal emulator generates.
+/// Policy for the terminal page, which also allows the inline styles that the terminal emulator
+/// generates.
 const CSP_INLINE_STYLES: &str = "default-src 'none'; script-src 'self'; \
     style-src 'self' 'unsafe-inline'; img-src 'self'; connect-src 'self'; form-action 'self'; \
     frame-ancestors 'none'; base-uri 'none'";
-/// Header that contains the page key, which is the session's CSRF token. Cross-origin pages cannot send it without a
-/// CORS preflight, which is never approved.
+/// Header that contains the page key, which is the session's CSRF token. Cross-origin pages cannot
+/// send it without a CORS preflight, which is never approved.
 const PAGE_KEY_HEADER: &str = "x-swarm-page";
 
 /// Rejects a request, or forwards it with its authenticated user.
@@ -56,8 +57,8 @@ pub async fn require_auth(
     response
 }
 
-/// Runs an authorized request. For a logged-in user with an available permit, marks the connection as busy until the
-/// response is sent.
+/// Runs an authorized request. For a logged-in user with an available permit, marks the connection
+/// as busy until the response is sent.
 async fn run_authorized(server: &Server, request: Request, next: Next) -> Response {
     let busy = request.extensions().get::<BusyFlag>().cloned();
     let user = request.extensions().get::<User>();
@@ -97,13 +98,14 @@ pub fn allow_inline_styles(response: &mut Response) {
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, policy);
 }
 
-/// Extracts the page key from a query string. Browsers cannot set headers on WebSocket and EventSource requests.
+/// Extracts the page key from a query string. Browsers cannot set headers on WebSocket and
+/// EventSource requests.
 fn key_from_query(query: Option<&str>) -> Option<&str> {
     query?.split('&').find_map(|pair| pair.strip_prefix("key="))
 }
 
-/// Returns whether the session cookie is sufficient to `GET` a path. Browsers send no page key when they navigate, so
-/// these pages show the cluster state, but no specs, logs or audit events.
+/// Returns whether the session cookie is sufficient to `GET` a path. Browsers send no page key when
+/// they navigate, so these pages show the cluster state, but no specs, logs or audit events.
 fn allows_cookie_only(path: &str) -> bool {
     View::from_path(path).is_some()
         || super::objects::is_page(path)
@@ -126,7 +128,8 @@ impl Server {
             .into_response()
     }
 
-    /// Returns whether a `Host` header matches this server. With TLS, the certificate's names are used.
+    /// Returns whether a `Host` header matches this server. With TLS, the certificate's names are
+    /// used.
     fn is_allowed_host(&self, host: &str) -> bool {
         let Some(authenticator) = &self.0.authenticator else {
             return self.0.allowed_hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host));

@@ -9,8 +9,8 @@ use swarm_budget::{Caller, Protocol, Tier};
 
 use crate::session::User;
 
-/// Middleware that runs after authentication has identified the user. `swarmctl ui` has no budgets, because the daemon
-/// accounts for its requests.
+/// Middleware that runs after authentication has identified the user. `swarmctl ui` has no budgets,
+/// because the daemon accounts for its requests.
 pub async fn enforce(request: Request, next: Next) -> Response {
     let Some(address_account) = swarm_budget::current() else { return next.run(request).await };
     let account = match request.extensions().get::<User>() {

@@ -1,5 +1,6 @@
-//! Login over TLS. The server issues a challenge, and the login page signs it with the client's private key, which never leaves
-//! the browser. A signature is valid once, for one host name and one server process, for [`CHALLENGE_LIFETIME`].
+//! Login over TLS. The server issues a challenge, and the login page signs it with the client's
+//! private key, which never leaves the browser. A signature is valid once, for one host name and
+//! one server process, for [`CHALLENGE_LIFETIME`].
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -14,7 +15,8 @@ use crate::session::User;
 
 /// Validity period of a challenge.
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(120);
-/// Maximum number of logins per client within [`CHALLENGE_LIFETIME`]. Bounds the set of used challenges.
+/// Maximum number of logins per client within [`CHALLENGE_LIFETIME`]. Bounds the set of used
+/// challenges.
 const MAX_RECENT_LOGINS: usize = 256;
 /// Maximum challenge length in bytes.
 const MAX_CHALLENGE_LEN: usize = 128;
@@ -85,10 +87,11 @@ pub enum LoginError {
 
 /// Issues and redeems challenges of the form `SERVER.SECONDS.NONCE`.
 ///
-/// Issuing is stateless, so anonymous requests cannot exhaust memory or evict other clients' challenges. A challenge is
-/// recorded only after its signature has been verified.
+/// Issuing is stateless, so anonymous requests cannot exhaust memory or evict other clients'
+/// challenges. A challenge is recorded only after its signature has been verified.
 pub struct Challenges {
-    /// Distinguishes this process from other managers with the same host name, and from its predecessors.
+    /// Distinguishes this process from other managers with the same host name, and from its
+    /// predecessors.
     instance_id: String,
     started_at: Instant,
     /// The challenges that each client has redeemed, with their expiry times.
@@ -104,8 +107,8 @@ impl Challenges {
         format!("{}.{}.{}", self.instance_id, self.started_at.elapsed().as_secs(), random_id())
     }
 
-    /// Marks a challenge that `client` has signed as used. Fails if the challenge is invalid, expired or already used,
-    /// or if the client has logged in too often.
+    /// Marks a challenge that `client` has signed as used. Fails if the challenge is invalid,
+    /// expired or already used, or if the client has logged in too often.
     pub fn redeem(&self, challenge: &str, client: &str) -> Result<(), LoginError> {
         let mut used = self.used.lock();
         let now = self.started_at.elapsed();

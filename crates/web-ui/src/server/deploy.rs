@@ -36,7 +36,8 @@ pub(super) async fn apply(
     Ok(with_warnings(message, &result.warnings))
 }
 
-/// Parses the form. A conversion can be expensive, so users that the managers would deny cannot start one.
+/// Parses the form. A conversion can be expensive, so users that the managers would deny cannot
+/// start one.
 fn parse(user: &User, fields: &[(String, String)]) -> Result<Draft, HttpError> {
     let draft = Draft::parse(fields).map_err(|error| HttpError::invalid(error.to_string()))?;
     if user.permissions.may_change(draft.stack()) {

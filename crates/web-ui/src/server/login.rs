@@ -1,5 +1,5 @@
-//! Login and logout routes. The local server authenticates by a one-time token and the TLS server by a signature. Both
-//! create the same kind of session, with a cookie and a page key.
+//! Login and logout routes. The local server authenticates by a one-time token and the TLS server
+//! by a signature. Both create the same kind of session, with a cookie and a page key.
 
 use axum::extract::{Extension, Form, Query, State};
 use axum::http::header::{HOST, SET_COOKIE};

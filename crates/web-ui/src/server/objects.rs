@@ -1,7 +1,8 @@
-//! Pages for routes, networks, volumes, secrets, configs, images, containers and clients, and the doctor and search pages.
+//! Pages for routes, networks, volumes, secrets, configs, images, containers and clients, and the
+//! doctor and search pages.
 //!
-//! The session cookie alone loads only a page's frame. The content is a panel, which requires the page key and is requested
-//! from the managers or nodes as the user.
+//! The session cookie alone loads only a page's frame. The content is a panel, which requires the
+//! page key and is requested from the managers or nodes as the user.
 
 mod api_client;
 mod backup;
@@ -76,7 +77,8 @@ fn panels() -> Router<Server> {
         .route("/terminal/container/{node}/{name}", get(container_stream::terminal))
 }
 
-/// Objects are identified in the query, because a name that a node reports could alter the path, as `..` does.
+/// Objects are identified in the query, because a name that a node reports could alter the path, as
+/// `..` does.
 fn actions() -> Router<Server> {
     Router::new()
         .route("/networks/create", post(network::create))

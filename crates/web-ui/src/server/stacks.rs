@@ -41,7 +41,8 @@ pub fn routes() -> Router<Server> {
         .route("/panel/stack/{name}/{section}", get(section_panel))
 }
 
-/// Returns whether `path` is a page of this module. These pages contain no data, so they do not require the page key.
+/// Returns whether `path` is a page of this module. These pages contain no data, so they do not
+/// require the page key.
 pub fn is_page(path: &str) -> bool {
     path.starts_with("/stack/") || ["/stacks", "/stacks/deploy", "/stacks/follow"].contains(&path)
 }

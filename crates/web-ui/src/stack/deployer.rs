@@ -1,7 +1,8 @@
 //! Previews and deploys a draft, with the rights of the user.
 //!
-//! The server keeps no state between the two steps. A preview returns a token with the state of the stack and a hash of the
-//! request. The deployment converts the draft again, and is rejected if either has changed.
+//! The server keeps no state between the two steps. A preview returns a token with the state of the
+//! stack and a hash of the request. The deployment converts the draft again, and is rejected if
+//! either has changed.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -58,7 +59,8 @@ impl Deployer {
         Self { converter, frontend: Arc::new(Unattended) }
     }
 
-    /// Renders the effect of `draft`, with the token for [`Self::apply`] unless there is nothing to deploy.
+    /// Renders the effect of `draft`, with the token for [`Self::apply`] unless there is nothing to
+    /// deploy.
     pub(crate) async fn preview(
         &self,
         client: &Client,

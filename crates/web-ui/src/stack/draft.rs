@@ -12,7 +12,8 @@ const STDIN_NAME: &str = "<stdin>";
 /// Name of the first file of a new stack.
 pub const DEFAULT_NAME: &str = "compose.yaml";
 
-/// A submitted form. Does not implement `Debug`, because variables and referenced files can be secret.
+/// A submitted form. Does not implement `Debug`, because variables and referenced files can be
+/// secret.
 pub struct Draft {
     pub files: ConvertRequest,
     /// Whether to remove the services that the files do not define.
@@ -26,7 +27,8 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Parses the fields of the form, in which `name`, `kind` and `text` are repeated for each file.
+    /// Parses the fields of the form, in which `name`, `kind` and `text` are repeated for each
+    /// file.
     pub fn parse(fields: &[(String, String)]) -> Result<Self, FormError> {
         let fields = Fields(fields);
         let stack = fields.trimmed("stack").to_owned();

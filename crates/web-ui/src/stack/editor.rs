@@ -26,7 +26,8 @@ pub fn for_stack(name: &str, stack: &GetStackResponse, permissions: &Permissions
     }
 }
 
-/// Renders the form with the files of the latest revision of `current`. If `stack` is empty, the form asks for a name.
+/// Renders the form with the files of the latest revision of `current`. If `stack` is empty, the
+/// form asks for a name.
 pub fn form(stack: &str, current: &GetStackResponse, permissions: &Permissions) -> Markup {
     let mut files = editable_files(&current.sources);
     if files.is_empty() {
@@ -119,7 +120,8 @@ fn options(profiles: &[String]) -> Markup {
     }
 }
 
-/// Renders the field for the stack name, which is fixed unless `stack` is empty. Offers only the stacks of the user.
+/// Renders the field for the stack name, which is fixed unless `stack` is empty. Offers only the
+/// stacks of the user.
 pub fn name_field(stack: &str, permissions: &Permissions) -> Markup {
     html! {
         @if !stack.is_empty() {

@@ -97,7 +97,8 @@ pub async fn changes(client: &Client, name: &str, number: u64) -> Result<Markup,
     })
 }
 
-/// Renders the effect of a rollback to revision `number`, and the button that applies exactly this effect.
+/// Renders the effect of a rollback to revision `number`, and the button that applies exactly this
+/// effect.
 pub async fn rollback(client: &Client, name: &str, number: u64) -> Result<Markup, CallError> {
     let request =
         RollbackStackRequest { stack: name.to_owned(), revision: number, ..Default::default() };

@@ -5,7 +5,8 @@ use swarm_rpc::GetStackResponse;
 
 use super::latest_revision;
 
-/// Maximum number of lines with a line number. A file with more lines is shown as plain text, which needs less memory.
+/// Maximum number of lines with a line number. A file with more lines is shown as plain text, which
+/// needs less memory.
 const MAX_NUMBERED_LINES: usize = 20_000;
 
 /// Renders the files of `stack`, which was requested at `revision`.
@@ -32,7 +33,8 @@ pub fn render(stack: &GetStackResponse, revision: u64) -> Markup {
     }
 }
 
-/// Explains why the managers returned no files for `revision`, or for the latest revision if it is 0.
+/// Explains why the managers returned no files for `revision`, or for the latest revision if it is
+/// 0.
 pub fn missing_reason(stack: &GetStackResponse, revision: u64) -> &'static str {
     let found = stack.revisions.iter().rfind(|stored| revision == 0 || stored.number == revision);
     match found {

@@ -59,7 +59,8 @@ pub fn render(before: &[ComposeFile], after: &[ComposeFile]) -> Markup {
 /// A file name with the old and the new text.
 type FilePair<'a> = (&'a str, Option<&'a str>, Option<&'a str>);
 
-/// Pairs the files by name. A single file is paired with its predecessor even if it was deployed from another path.
+/// Pairs the files by name. A single file is paired with its predecessor even if it was deployed
+/// from another path.
 fn pair<'a>(before: &'a [ComposeFile], after: &'a [ComposeFile]) -> Vec<FilePair<'a>> {
     if let ([old], [new]) = (before, after) {
         return vec![(new.name.as_str(), Some(old.text.as_str()), Some(new.text.as_str()))];

@@ -1,4 +1,5 @@
-//! Canary release section of the service page: the live comparison of the versions, and the controls that override it.
+//! Canary release section of the service page: the live comparison of the versions, and the
+//! controls that override it.
 
 use maud::{Markup, html};
 use swarm_api::{CanaryStatus, CanaryVerdict, Service, ServiceSpec};

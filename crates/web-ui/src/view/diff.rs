@@ -55,8 +55,9 @@ impl PageContent {
         self.add_list(id, html, &[]);
     }
 
-    /// Adds a fragment whose `html` contains `rows` as consecutive children of one element. Patches omit unchanged rows,
-    /// so each row needs a unique ID or link by which the browser script can find it.
+    /// Adds a fragment whose `html` contains `rows` as consecutive children of one element. Patches
+    /// omit unchanged rows, so each row needs a unique ID or link by which the browser script can
+    /// find it.
     pub fn add_list(&mut self, id: impl Into<String>, html: Markup, rows: &[Markup]) {
         let html = html.into_string();
 
@@ -111,7 +112,8 @@ impl Fragment {
         self.row_ranges.iter().map(|range| &self.html[range.clone()]).collect()
     }
 
-    /// Returns the HTML in which each run of rows that are unchanged since `previous` is replaced by a placeholder.
+    /// Returns the HTML in which each run of rows that are unchanged since `previous` is replaced
+    /// by a placeholder.
     fn diff(&self, previous: &Self) -> String {
         let (Some(first), Some(last)) = (self.row_ranges.first(), self.row_ranges.last()) else {
             return self.html.clone();

@@ -1,4 +1,5 @@
-//! Recent events, derived from the last state change of each task, node and service, and from volume operations.
+//! Recent events, derived from the last state change of each task, node and service, and from
+//! volume operations.
 
 use maud::{Markup, html};
 use prost_types::Timestamp;

@@ -16,8 +16,8 @@ const NANOS_PER_SEC: i64 = 1_000_000_000;
 const TIME_PREFIX: &str = "<time datetime=\"";
 const TIME_SUFFIX: &str = "\"></time>";
 
-/// Renders an empty `<time>` element. The relative time changes independently of cluster state, so [`fill_times`] and
-/// the browser script insert it later.
+/// Renders an empty `<time>` element. The relative time changes independently of cluster state, so
+/// [`fill_times`] and the browser script insert it later.
 pub fn time_element(at: Option<&Timestamp>) -> Markup {
     let truncated = at.map(|at| Timestamp { nanos: 0, ..*at });
     let text = rfc3339(truncated.as_ref()).replace(".000000000", "");
@@ -52,7 +52,8 @@ fn format_age(seconds: i64) -> String {
     if seconds < 0 { format!("in {text}") } else { text }
 }
 
-/// Renders a task as a small box (a block) with the text `label`. Color and shape indicate the task's state.
+/// Renders a task as a small box (a block) with the text `label`. Color and shape indicate the
+/// task's state.
 pub fn render_block(cluster: &ClusterState, task: &Task, label: &str, body: Markup) -> Markup {
     let style = TaskStyle::for_task(task, cluster.nodes.get(&task.node_id)).as_str();
     let name = cluster.task_name(task);

@@ -208,8 +208,8 @@ fn summary(cluster: &ClusterState, tasks_by_node: &HashMap<&str, Vec<&Task>>) ->
     }
 }
 
-/// Renders degraded and updating services with their errors. Blocked services (those with task errors or a paused
-/// update) are listed first.
+/// Renders degraded and updating services with their errors. Blocked services (those with task
+/// errors or a paused update) are listed first.
 fn problems(cluster: &ClusterState) -> Markup {
     let tasks_by_service = cluster.tasks_by_service();
     let mut services: Vec<_> = cluster.services.values().collect();

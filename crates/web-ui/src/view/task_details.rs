@@ -72,7 +72,8 @@ fn task_state(cluster: &ClusterState, task: &Task) -> Markup {
     }
 }
 
-/// Renders a table of `tasks`, which must be sorted newest first. Replaced tasks are listed in a collapsed section.
+/// Renders a table of `tasks`, which must be sorted newest first. Replaced tasks are listed in a
+/// collapsed section.
 pub fn task_table(
     cluster: &ClusterState,
     title: &str,

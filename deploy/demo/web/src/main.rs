@@ -1,8 +1,9 @@
 //! Web server of the demo stack. Counts visits in Redis and reports which task served the request.
 //!
-//! `demo-web` listens on port 8000 and serves the page at `/` and a liveness probe at `/healthz`. `demo-web check`
-//! requests `/healthz` and exits with 0 or 1; it is the container health check, because the image contains no other
-//! binary. This is an example workload, not a cluster component.
+//! `demo-web` listens on port 8000 and serves the page at `/` and a liveness probe at `/healthz`.
+//! `demo-web check` requests `/healthz` and exits with 0 or 1; it is the container health check,
+//! because the image contains no other binary. This is an example workload, not a cluster
+//! component.
 #![forbid(unsafe_code)]
 
 mod redis;

@@ -1,7 +1,7 @@
 //! Minimal Redis client that implements only `INCR`.
 //!
-//! Each visit opens a new connection, which keeps the code small and demonstrates that the service address is
-//! load-balanced and survives rescheduling.
+//! Each visit opens a new connection, which keeps the code small and demonstrates that the service
+//! address is load-balanced and survives rescheduling.
 
 use std::io;
 use std::time::Duration;

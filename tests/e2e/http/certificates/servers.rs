@@ -1,4 +1,5 @@
-//! An ACME server (Pebble) and the name server of example.com (Knot), in a network namespace without internet access.
+//! An ACME server (Pebble) and the name server of example.com (Knot), in a network namespace
+//! without internet access.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,8 +20,9 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Starts the servers in the caller's network namespace, and makes them reachable from all hosts. Every name in the zone
-    /// resolves to `target`, except for down.example.com. The challenges of apps.example.com are delegated.
+    /// Starts the servers in the caller's network namespace, and makes them reachable from all
+    /// hosts. Every name in the zone resolves to `target`, except for down.example.com. The
+    /// challenges of apps.example.com are delegated.
     pub fn start(cluster: &Cluster, target: &str) -> Self {
         Outcome::run(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"])).ok();
         let gateway = cluster.lab().machine_address();
@@ -45,7 +47,8 @@ impl Servers {
         servers
     }
 
-    /// Returns the path of a file. `pebble.pem` authenticates the server, and `root.pem` the certificates that it issues.
+    /// Returns the path of a file. `pebble.pem` authenticates the server, and `root.pem` the
+    /// certificates that it issues.
     pub fn path(&self, name: &str) -> String {
         self.dir.path().join(name).display().to_string()
     }

@@ -1,4 +1,5 @@
-//! CPU time of lab hosts. It is read from each host's cgroup, so it includes the helper processes, shims and containers.
+//! CPU time of lab hosts. It is read from each host's cgroup, so it includes the helper processes,
+//! shims and containers.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! The problems that a healthy cluster reports: findings of `doctor`, and warnings in the daemons' logs.
+//! The problems that a healthy cluster reports: findings of `doctor`, and warnings in the daemons'
+//! logs.
 
 use std::time::Instant;
 

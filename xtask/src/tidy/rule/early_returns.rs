@@ -1,4 +1,5 @@
-//! Tests must not return early, because they would be reported as passed without having tested anything.
+//! Tests must not return early, because they would be reported as passed without having tested
+//! anything.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;

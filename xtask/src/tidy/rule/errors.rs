@@ -1,4 +1,5 @@
-//! Error messages are printed after a colon, so they must start in lowercase and have no trailing period.
+//! Error messages are printed after a colon, so they must start in lowercase and have no trailing
+//! period.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;

@@ -1,11 +1,13 @@
-//! Log messages must describe an event or failure and its object: "failed to write task store" instead of "write store".
+//! Log messages must describe an event or failure and its object: "failed to write task store"
+//! instead of "write store".
 
 use crate::tidy::source::{Source, Token};
 use crate::tidy::violation::Violation;
 
 /// The `tracing` event macros.
 const MACROS: [&str; 5] = ["error", "warn", "info", "debug", "trace"];
-/// Verbs that make a message imperative if it starts with one. Verbs with an identical past tense are omitted.
+/// Verbs that make a message imperative if it starts with one. Verbs with an identical past tense
+/// are omitted.
 const IMPERATIVE_VERBS: &[&str] = &[
     "accept", "add", "apply", "ask", "attach", "bind", "build", "change", "check", "clean",
     "close", "commit", "connect", "copy", "create", "decode", "delete", "detach", "drop", "end",

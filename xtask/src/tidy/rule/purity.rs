@@ -1,5 +1,5 @@
-//! Decision logic must take the time as an argument and must not read the clock or await. This lets tests run whole
-//! clusters in simulated time.
+//! Decision logic must take the time as an argument and must not read the clock or await. This lets
+//! tests run whole clusters in simulated time.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;

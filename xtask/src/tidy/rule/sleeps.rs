@@ -1,5 +1,5 @@
-//! Tests must wait for a condition with a deadline instead of sleeping for a fixed time. Sleeps in polling loops and in
-//! simulated time are allowed.
+//! Tests must wait for a condition with a deadline instead of sleeping for a fixed time. Sleeps in
+//! polling loops and in simulated time are allowed.
 
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;

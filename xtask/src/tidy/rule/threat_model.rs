@@ -1,4 +1,5 @@
-//! Every claim in `SECURITY.md` must reference at least one test, and every referenced test must exist.
+//! Every claim in `SECURITY.md` must reference at least one test, and every referenced test must
+//! exist.
 //!
 //! Claims are the rows of tables with `Tests` as the last column header.
 

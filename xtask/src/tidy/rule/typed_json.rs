@@ -1,5 +1,5 @@
-//! Clients must use the types of `docker-types` instead of building or indexing untyped JSON, where a misspelled key
-//! silently yields null.
+//! Clients must use the types of `docker-types` instead of building or indexing untyped JSON, where
+//! a misspelled key silently yields null.
 
 use crate::tidy::source::{Source, Token};
 use crate::tidy::violation::Violation;

@@ -3,11 +3,12 @@
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
-/// Packages that may use unsafe code. The engine and overlay-net make system calls that have no safe binding, and the
-/// simulator overrides `getrandom`.
+/// Packages that may use unsafe code. The engine and overlay-net make system calls that have no
+/// safe binding, and the simulator overrides `getrandom`.
 const ALLOWED_DIRS: [&str; 4] =
     ["crates/engine/src/", "crates/engine/shim/", "crates/overlay-net/src/", "tests/sim/"];
-/// Maximum number of lines between the comment and the unsafe block. The enclosing statement may start on an earlier line.
+/// Maximum number of lines between the comment and the unsafe block. The enclosing statement may
+/// start on an earlier line.
 const MAX_COMMENT_DISTANCE: usize = 8;
 
 pub fn check(source: &Source) -> Vec<Violation> {

@@ -14,7 +14,8 @@ const PARAPHRASES: &str = include_str!("vocabulary.txt");
 /// A phrase and its replacement.
 type Entry = (&'static str, &'static str);
 
-/// Entries indexed by their first byte. Searching every line for every phrase is too slow in a debug build.
+/// Entries indexed by their first byte. Searching every line for every phrase is too slow in a
+/// debug build.
 static ENTRIES: LazyLock<[Vec<Entry>; 128]> = LazyLock::new(|| {
     std::array::from_fn(|first| {
         let entries = PARAPHRASES.lines().filter_map(|line| line.split_once(": "));
@@ -73,7 +74,8 @@ fn find_paraphrases(text: &str) -> Vec<Entry> {
     matches
 }
 
-/// Converts text to lower-case words that each end with a space. Splits `snake_case` and `CamelCase` identifiers.
+/// Converts text to lower-case words that each end with a space. Splits `snake_case` and
+/// `CamelCase` identifiers.
 fn normalize(text: &str) -> String {
     let mut normalized = String::new();
     let mut previous = b' ';

@@ -1,4 +1,5 @@
-//! The operator's steps: creating the cluster from a workstation, deploying to it, and removing a node.
+//! The operator's steps: creating the cluster from a workstation, deploying to it, and removing a
+//! node.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -11,13 +12,15 @@ use super::report::{TIMEOUT, eventually};
 use super::server::Server;
 use crate::{process, workspace};
 
-/// Exports `/srv/share`. The short grace period lets clients write soon after the server has booted.
+/// Exports `/srv/share`. The short grace period lets clients write soon after the server has
+/// booted.
 const START_NFS_SERVER: &str = r"
     mkdir /srv/share
     echo '/srv/share 192.0.2.0/24(rw,no_root_squash,no_subtree_check)' >/etc/exports
     printf '[nfsd]\ngrace-time=10\nlease-time=10\n' >/etc/nfs.conf
     systemctl enable --now nfs-server";
-/// Opens the cluster ports with the packaged profile, and NFS for the two machines. Published ports get no rule.
+/// Opens the cluster ports with the packaged profile, and NFS for the two machines. Published ports
+/// get no rule.
 const ENABLE_UFW: &str = "
     ufw allow 22/tcp
     ufw allow from 192.0.2.0/24 to any app swarmd

@@ -1,4 +1,5 @@
-//! A PostgreSQL client on the workstation, where its record of acknowledged commits survives every outage.
+//! A PostgreSQL client on the workstation, where its record of acknowledged commits survives every
+//! outage.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,7 +16,8 @@ use crate::process;
 const QUERY_TIMEOUT_SECONDS: u64 = 60;
 /// Commits that a writer completes before an outage starts.
 const MIN_COMMITS: usize = 10;
-/// Input of `psql` that prints the ID of each committed row. Unlike a sequence, random IDs are not reused after a loss.
+/// Input of `psql` that prints the ID of each committed row. Unlike a sequence, random IDs are not
+/// reused after a loss.
 const WRITE_LOOP: &str =
     "INSERT INTO durable VALUES (gen_random_uuid()) RETURNING id \\watch 0.5\n";
 
@@ -28,7 +30,8 @@ pub fn create_tables(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether the server has crashed since [`Writer::start`]. Crash recovery empties unlogged tables.
+/// Returns whether the server has crashed since [`Writer::start`]. Crash recovery empties unlogged
+/// tables.
 pub fn has_crashed(cluster: &Cluster) -> Result<bool> {
     Ok(query(cluster, "SELECT id FROM volatile")?.trim().is_empty())
 }

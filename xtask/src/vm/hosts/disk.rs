@@ -1,4 +1,5 @@
-//! The machines' disk image, which `tests/vm/hosts/image.sh` builds from this machine's Debian mirror.
+//! The machines' disk image, which `tests/vm/hosts/image.sh` builds from this machine's Debian
+//! mirror.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,5 +1,6 @@
-//! A network namespace without a route out, in which the machines share a bridge. Commands that run in it act as the
-//! operator's workstation. An HTTP server on another subnet stands in for the internet.
+//! A network namespace without a route out, in which the machines share a bridge. Commands that run
+//! in it act as the operator's workstation. An HTTP server on another subnet stands in for the
+//! internet.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -63,7 +64,8 @@ impl Network {
         Ok(Self { external_server: server, directory: directory.to_owned() })
     }
 
-    /// Returns a command that runs on the workstation, isolated from the caller's cluster, proxy and SSH configuration.
+    /// Returns a command that runs on the workstation, isolated from the caller's cluster, proxy
+    /// and SSH configuration.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut command = killed_with_parent("nsenter");

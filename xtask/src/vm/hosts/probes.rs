@@ -55,8 +55,8 @@ impl Probe {
         }
     }
 
-    /// Waits until the probe responds, has its limits and reaches the external server. Returns its status, which changes
-    /// if the container restarts.
+    /// Waits until the probe responds, has its limits and reaches the external server. Returns its
+    /// status, which changes if the container restarts.
     pub fn status(self, cluster: &Cluster, server: &Server) -> Result<String> {
         let name = self.name(server);
         let expected = format!("name={name} memory={MEMORY_LIMIT} pids={PIDS_LIMIT} egress=ok");

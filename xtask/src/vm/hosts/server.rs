@@ -1,4 +1,5 @@
-//! An emulated Debian server. It is controlled over SSH as root, independently of the product's own connections.
+//! An emulated Debian server. It is controlled over SSH as root, independently of the product's own
+//! connections.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -70,7 +71,8 @@ impl Server {
         command.arg("-kernel").arg(&self.kernel);
         command.arg("-append").arg(format!("{KERNEL_PARAMETERS} systemd.hostname={name}"));
 
-        // This machine's page cache survives the emulator, so it can serve as the disk without being flushed.
+        // This machine's page cache survives the emulator, so it can serve as the disk without
+        // being flushed.
         let disk = format!("file={},format=raw,cache=unsafe", self.file("disk").display());
         command.args(["-drive", &format!("{disk},if=none,id=disk")]);
         command.args(["-device", "nvme,drive=disk,serial=1"]);
@@ -153,7 +155,8 @@ impl Server {
         process::succeeds(self.ssh().args(["-O", "exit"]));
     }
 
-    /// Returns an `ssh` command. The commands share one connection, because a login takes seconds under emulation.
+    /// Returns an `ssh` command. The commands share one connection, because a login takes seconds
+    /// under emulation.
     fn ssh(&self) -> Command {
         let mut command = self.network.command_with_timeout(TIMEOUT.as_secs(), "ssh");
         // The path of the socket is relative, because its length is limited.

@@ -17,7 +17,8 @@ const SHORTEN_WATCHDOG: &str = r"
     systemctl daemon-reload
     systemctl restart swarmd";
 
-/// Runs the checks on the manager. A worker that is unresponsive for a long time would have its tasks replaced.
+/// Runs the checks on the manager. A worker that is unresponsive for a long time would have its
+/// tasks replaced.
 pub fn check(cluster: &Cluster, report: &Report) {
     let server = cluster.manager();
     report.check("containers run in delegated systemd scopes", || check_scope(server));

@@ -84,7 +84,8 @@ impl BasicAuth {
         None
     }
 
-    /// Parses the credentials. With several Authorization headers, the task might read another one than the proxy.
+    /// Parses the credentials. With several Authorization headers, the task might read another one
+    /// than the proxy.
     fn attempt(&self, headers: &HeaderMap) -> Option<Attempt<'_>> {
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let value = values.next()?;
@@ -112,8 +113,9 @@ impl BasicAuth {
         })
     }
 
-    /// Selects the entry that is verified for an unknown user, so that the time does not reveal whether a user exists, even
-    /// if the entries have different costs. The choice is the same on all nodes, and clients cannot predict it.
+    /// Selects the entry that is verified for an unknown user, so that the time does not reveal
+    /// whether a user exists, even if the entries have different costs. The choice is the same on
+    /// all nodes, and clients cannot predict it.
     fn decoy_index(&self, name: &[u8]) -> usize {
         let mut context = digest::Context::new(&digest::SHA256);
         context.update(self.users[0].hash.as_bytes());

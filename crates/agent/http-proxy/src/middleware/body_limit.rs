@@ -12,8 +12,9 @@ use http_body::{Body as _, Frame, SizeHint};
 use crate::body::{Body, BodyError};
 use crate::response;
 
-/// Forwards a request whose body may have at most `limit` bytes, or any size if `limit` is 0. If a body of unknown size
-/// exceeds the limit, the upstream request is aborted, so the task never receives it as complete.
+/// Forwards a request whose body may have at most `limit` bytes, or any size if `limit` is 0. If a
+/// body of unknown size exceeds the limit, the upstream request is aborted, so the task never
+/// receives it as complete.
 pub async fn forward<F, FF>(limit: u64, request: Request<Body>, send: F) -> Response<Body>
 where
     F: FnOnce(Request<Body>) -> FF,

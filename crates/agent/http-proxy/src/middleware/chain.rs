@@ -103,8 +103,9 @@ impl Chain {
         self.steps.as_ref().is_some_and(|steps| steps.allows(address))
     }
 
-    /// Processes a request. `authorize` sends a request to the service of forward authentication, and `forward` sends one
-    /// to the service of the route. Both report a failure as a 5xx response.
+    /// Processes a request. `authorize` sends a request to the service of forward authentication,
+    /// and `forward` sends one to the service of the route. Both report a failure as a 5xx
+    /// response.
     ///
     /// The future is boxed so that it does not enlarge the future of requests without middleware.
     pub fn run<'a, A, AF, F, FF>(
@@ -159,7 +160,8 @@ impl Steps {
         self.allow.is_empty() || self.allow.iter().any(|network| network.contains(&address))
     }
 
-    /// Runs the steps that precede authentication. Returns the response of the first one that handles the request.
+    /// Runs the steps that precede authentication. Returns the response of the first one that
+    /// handles the request.
     async fn screen(
         &self,
         resources: &Resources,

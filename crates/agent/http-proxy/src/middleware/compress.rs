@@ -45,7 +45,8 @@ const STALE_HEADERS: [&str; 4] = ["content-digest", "content-md5", "digest", "re
 pub struct Preference(Option<Encoding>);
 
 impl Preference {
-    /// Selects the encoding with the highest weight in Accept-Encoding. `*` allows only gzip, which every client decodes.
+    /// Selects the encoding with the highest weight in Accept-Encoding. `*` allows only gzip, which
+    /// every client decodes.
     pub fn of(head: &Parts) -> Self {
         let headers = &head.headers;
         let zstd = weight(headers, "zstd").unwrap_or(0.0);

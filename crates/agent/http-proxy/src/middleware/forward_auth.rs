@@ -18,7 +18,8 @@ use crate::response;
 
 /// Maximum time until the response headers of the authentication service.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Limits for reading the unused body of a successful response, which allows its connection to be reused.
+/// Limits for reading the unused body of a successful response, which allows its connection to be
+/// reused.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(20);
 const MAX_DRAIN_FRAMES: usize = 16;
 
@@ -36,7 +37,8 @@ const OMITTED_HEADERS: [&str; 11] = [
     "te",
     "transfer-encoding",
     "upgrade",
-    // Authelia and authentik read these for other proxies. A client could use them to have another URL authorized.
+    // Authelia and authentik read these for other proxies. A client could use them to have another
+    // URL authorized.
     "x-original-method",
     "x-original-uri",
     "x-original-url",
@@ -79,8 +81,8 @@ impl ForwardAuth {
         })
     }
 
-    /// Asks the service whether to allow the request, and copies the identity headers if so. Otherwise, returns the
-    /// response for the client, which is usually a redirect to a login page.
+    /// Asks the service whether to allow the request, and copies the identity headers if so.
+    /// Otherwise, returns the response for the client, which is usually a redirect to a login page.
     pub async fn check<'a, A, AF>(
         &'a self,
         head: &mut Parts,
@@ -135,7 +137,8 @@ impl ForwardAuth {
         headers.insert(X_FORWARDED_URI, HeaderValue::from_bytes(target.as_bytes()).ok()?);
         headers.insert(X_FORWARDED_METHOD, HeaderValue::from_str(head.method.as_str()).ok()?);
 
-        // A trusted proxy may pass on its client's values, which would select the policy of another host or network.
+        // A trusted proxy may pass on its client's values, which would select the policy of another
+        // host or network.
         headers.insert(X_FORWARDED_HOST, head.headers.get(HOST)?.clone());
         headers.insert(X_FORWARDED_FOR, HeaderValue::try_from(client.to_string()).ok()?);
         headers.insert(HOST, self.host.clone());

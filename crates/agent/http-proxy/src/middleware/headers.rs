@@ -37,8 +37,9 @@ pub(super) fn parse_name(name: &str) -> Result<HeaderName, StepError> {
     HeaderName::from_bytes(name.as_bytes()).map_err(|_| StepError::HeaderName(name.to_owned()))
 }
 
-/// Removes the header `name` and its aliases. CGI, WSGI and PHP map `Remote-User`, `Remote_User` and `Remote.User` to the
-/// same variable, so a client could otherwise forge a header that the proxy sets.
+/// Removes the header `name` and its aliases. CGI, WSGI and PHP map `Remote-User`, `Remote_User`
+/// and `Remote.User` to the same variable, so a client could otherwise forge a header that the
+/// proxy sets.
 pub fn remove(headers: &mut HeaderMap, name: &HeaderName) {
     headers.remove(name);
     let aliases: Vec<_> = headers.keys().filter(|other| is_alias(other, name)).cloned().collect();

@@ -25,13 +25,14 @@ const BUCKETS_PER_SHARD: NonZeroUsize = NonZeroUsize::MIN.saturating_add(4095);
 /// The rate limit of one route.
 #[derive(Clone, Copy)]
 pub struct RateLimit {
-    /// Hash of the route's match and limit. The route keeps its buckets for as long as these are unchanged.
+    /// Hash of the route's match and limit. The route keeps its buckets for as long as these are
+    /// unchanged.
     id: u64,
     rate: Rate,
 }
 
-/// The buckets of all routes. If the table is full, the least recently used bucket is discarded, so a client that keeps
-/// sending requests keeps its bucket.
+/// The buckets of all routes. If the table is full, the least recently used bucket is discarded, so
+/// a client that keeps sending requests keeps its bucket.
 pub struct Buckets {
     hasher: RandomState,
     shards: [Mutex<LruCache<u64, RateLimiter<Instant>>>; SHARDS],
@@ -90,7 +91,8 @@ impl Buckets {
     }
 }
 
-/// Returns the part of an address that identifies a client. An IPv6 client can use any address of its /64 network.
+/// Returns the part of an address that identifies a client. An IPv6 client can use any address of
+/// its /64 network.
 pub fn client_key(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V4(_) => address,

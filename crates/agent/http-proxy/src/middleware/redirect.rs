@@ -22,8 +22,8 @@ use crate::response;
 
 /// Maximum size of a location after the capture groups are inserted.
 const MAX_LOCATION_BYTES: usize = 32 << 10;
-/// Maximum work on a worker, which other routes share. Work is the length of the URL times [`Redirects::work_per_byte`], and
-/// this much takes a few milliseconds in the worst case.
+/// Maximum work on a worker, which other routes share. Work is the length of the URL times
+/// [`Redirects::work_per_byte`], and this much takes a few milliseconds in the worst case.
 const MAX_INLINE_WORK: usize = 1 << 17;
 /// Maximum work for one request. It allows 16 ordinary patterns for the longest URL.
 const MAX_WORK: usize = 1 << 26;
@@ -91,7 +91,8 @@ impl Redirects {
         Ok(Self { list: list.into(), work_per_byte: total_work })
     }
 
-    /// Returns the response of the first redirect that matches and does not lead to the requested URL.
+    /// Returns the response of the first redirect that matches and does not lead to the requested
+    /// URL.
     pub async fn check(
         &self,
         thread: &MatchThread,
@@ -124,7 +125,8 @@ impl Redirects {
     }
 }
 
-/// In the worst case, a search visits every state for each byte, and copies the capture groups each time.
+/// In the worst case, a search visits every state for each byte, and copies the capture groups each
+/// time.
 fn work_per_byte(pattern: &Regex) -> Result<usize, StepError> {
     let nfa = NFA::compiler()
         .syntax(syntax::Config::new().unicode(false).utf8(false))
@@ -158,7 +160,8 @@ impl Redirect {
         let mut location = Vec::new();
         pattern.captures(url)?.expand(template, &mut location);
         if template.starts_with(b"/") && !template.starts_with(b"//") {
-            // Browsers read `//host` and `/\host` as another site, which a capture group must not be able to select.
+            // Browsers read `//host` and `/\host` as another site, which a capture group must not
+            // be able to select.
             let slashes = location.iter().take_while(|byte| matches!(byte, b'/' | b'\\')).count();
             location.drain(1..slashes);
         }

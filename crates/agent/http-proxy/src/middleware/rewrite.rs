@@ -52,8 +52,8 @@ impl Rewrite {
         Some(())
     }
 
-    /// Returns the first prefix that matches whole segments, and the remaining path. Stripping `/app` from `/appadmin` would
-    /// bypass a route that protects `/app/admin`.
+    /// Returns the first prefix that matches whole segments, and the remaining path. Stripping
+    /// `/app` from `/appadmin` would bypass a route that protects `/app/admin`.
     fn strip<'a>(&'a self, path: &'a str) -> Option<(&'a str, &'a str)> {
         self.strip_prefixes.iter().find_map(|prefix| {
             let rest = path.strip_prefix(prefix.as_str())?;
@@ -62,7 +62,8 @@ impl Rewrite {
     }
 }
 
-/// Returns whether some servers would read a segment of the normalized `path` as `..`, and thus leave the added prefix.
+/// Returns whether some servers would read a segment of the normalized `path` as `..`, and thus
+/// leave the added prefix.
 fn has_parent_segment(path: &str) -> bool {
     let decoded: std::borrow::Cow<'_, [u8]> = percent_decode_str(path).into();
     let mut segments = decoded.split(|byte| matches!(byte, b'/' | b'\\'));

@@ -76,7 +76,8 @@ impl Control {
         }
     }
 
-    /// Retires without a request. The daemon observes the closed connection, and starts a successor immediately.
+    /// Retires without a request. The daemon observes the closed connection, and starts a successor
+    /// immediately.
     pub fn terminate(&self) {
         self.retire();
         if let Some(stream) = self.supervisor.lock().take() {

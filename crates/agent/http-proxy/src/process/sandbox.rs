@@ -16,7 +16,8 @@ const USER_ID: u32 = 65528;
 /// The descriptor limit to request. Each request may need two sockets.
 const MAX_DESCRIPTORS: u64 = 1 << 20;
 
-/// Enters the network namespace that is open as standard input. Afterwards, `log_dir` is the only accessible directory.
+/// Enters the network namespace that is open as standard input. Afterwards, `log_dir` is the only
+/// accessible directory.
 pub(super) fn enter(log_dir: &Path) -> io::Result<()> {
     // Fails only if the process is already a session leader.
     let _ = nix::unistd::setsid();

@@ -15,7 +15,8 @@ use swarm_api::{
 use super::{decode, encode};
 use crate::config::Config;
 
-/// Size in bytes after which an update continues in another message. Limits the memory that a transfer requires.
+/// Size in bytes after which an update continues in another message. Limits the memory that a
+/// transfer requires.
 const MAX_PART_BYTES: usize = 256 << 10;
 
 /// The daemon's form of a [`Config`], with the items by ID. Clones share the items.
@@ -41,7 +42,8 @@ pub struct Update {
 }
 
 impl ConfigItems {
-    /// Returns the parts that turn `old`, or an unknown configuration, into this one. Empty if nothing has changed.
+    /// Returns the parts that turn `old`, or an unknown configuration, into this one. Empty if
+    /// nothing has changed.
     pub fn updates_from(&self, old: Option<&Self>) -> Vec<Update> {
         let mut parts = Vec::new();
         let mut part = Update { replace: old.is_none(), ..Update::default() };

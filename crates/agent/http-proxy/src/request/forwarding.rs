@@ -1,4 +1,5 @@
-//! Headers that report the client to the task: `X-Forwarded-*`, `X-Real-IP` and `Forwarded` (RFC 7239).
+//! Headers that report the client to the task: `X-Forwarded-*`, `X-Real-IP` and `Forwarded` (RFC
+//! 7239).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -26,8 +27,8 @@ impl TrustedProxies {
     }
 }
 
-/// Returns whether `name` is a forwarding header in any spelling. CGI and many frameworks do not distinguish `-` from `_` or
-/// other punctuation.
+/// Returns whether `name` is a forwarding header in any spelling. CGI and many frameworks do not
+/// distinguish `-` from `_` or other punctuation.
 pub fn is_forwarding_header(name: &HeaderName) -> bool {
     let name = name.as_str().as_bytes();
     name == b"forwarded"
@@ -46,17 +47,20 @@ fn starts_with_spelling(name: &[u8], prefix: &[u8]) -> bool {
 /// Returns whether a header must be removed from a request.
 fn is_spoofable(name: &HeaderName, is_trusted: bool) -> bool {
     if is_forwarding_header(name) {
-        // A trusted proxy replaces the standard spellings, but forwards the others from its clients.
+        // A trusted proxy replaces the standard spellings, but forwards the others from its
+        // clients.
         return !is_trusted
             || !name.as_str().bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     }
 
-    // CGI programs read `Proxy` as their HTTP_PROXY variable. Some frameworks use the other two instead of the request's path.
+    // CGI programs read `Proxy` as their HTTP_PROXY variable. Some frameworks use the other two
+    // instead of the request's path.
     let is_misused = matches!(
         name.as_str(),
         "proxy" | "x-original-url" | "x_original_url" | "x-rewrite-url" | "x_rewrite_url"
     );
-    // Some HTTP/1.1 servers merge trailers into the headers. hyper sends only the trailers that this header declares.
+    // Some HTTP/1.1 servers merge trailers into the headers. hyper sends only the trailers that
+    // this header declares.
     is_misused || name == TRAILER
 }
 
@@ -132,7 +136,8 @@ impl Forwarding {
     }
 }
 
-/// Returns the last address in `X-Forwarded-For` that is not a trusted proxy. The addresses before it are the client's claims.
+/// Returns the last address in `X-Forwarded-For` that is not a trusted proxy. The addresses before
+/// it are the client's claims.
 fn reported_address(headers: &HeaderMap, trusted: &TrustedProxies) -> Option<IpAddr> {
     let values = headers.get_all(X_FORWARDED_FOR).into_iter().rev();
     let elements = values.flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','));

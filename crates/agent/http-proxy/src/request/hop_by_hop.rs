@@ -31,8 +31,8 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
-/// Removes the hop-by-hop headers, including those that `Connection` lists. `Connection` cannot remove the host, the length or
-/// the forwarding headers of a trusted proxy.
+/// Removes the hop-by-hop headers, including those that `Connection` lists. `Connection` cannot
+/// remove the host, the length or the forwarding headers of a trusted proxy.
 pub fn remove(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {
         return;

@@ -10,7 +10,8 @@ const MAX_NAME_BYTES: usize = 253;
 /// Validated host and port of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Host {
-    /// Lowercase name without a trailing dot, or an IP address without brackets. Routes are matched against it.
+    /// Lowercase name without a trailing dot, or an IP address without brackets. Routes are matched
+    /// against it.
     pub name: String,
     /// The port, if the request has one.
     pub port: Option<u16>,
@@ -19,7 +20,8 @@ pub struct Host {
 }
 
 impl Host {
-    /// Parses `host[:port]`. Returns `None` for anything else, including user information and escapes.
+    /// Parses `host[:port]`. Returns `None` for anything else, including user information and
+    /// escapes.
     pub fn parse(authority: &[u8]) -> Option<Self> {
         let authority = std::str::from_utf8(authority).ok()?;
         let (name, port) = match authority.strip_prefix('[') {

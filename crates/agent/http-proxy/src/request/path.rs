@@ -1,7 +1,8 @@
 //! Path normalization. Routing, authentication and the task all receive the same normalized path.
 //!
-//! Servers disagree about `%2F`, `\` and `;`. These are forwarded, because applications use them. Instead, a path is rejected if
-//! they conceal a dot segment, and routing verifies that none of the [`interpretations`] belongs to another route.
+//! Servers disagree about `%2F`, `\` and `;`. These are forwarded, because applications use them.
+//! Instead, a path is rejected if they conceal a dot segment, and routing verifies that none of the
+//! [`interpretations`] belongs to another route.
 
 use std::borrow::Cow;
 
@@ -9,8 +10,9 @@ use std::borrow::Cow;
 #[derive(Debug, PartialEq, Eq)]
 pub struct InvalidPath;
 
-/// Decodes unreserved characters, converts other escapes to uppercase, encodes backslashes, merges slashes and resolves dot
-/// segments (RFC 3986, section 6.2.2). Allocates only if the path contains `%`, `\`, `;`, `//` or `/.`.
+/// Decodes unreserved characters, converts other escapes to uppercase, encodes backslashes, merges
+/// slashes and resolves dot segments (RFC 3986, section 6.2.2). Allocates only if the path contains
+/// `%`, `\`, `;`, `//` or `/.`.
 pub fn normalize(path: &str) -> Result<Cow<'_, str>, InvalidPath> {
     if !path.starts_with('/') {
         return Err(InvalidPath);
@@ -88,7 +90,8 @@ fn resolve_segments(path: &str) -> String {
     output
 }
 
-/// Returns whether a server that decodes separators or removes parameters would find a dot segment, as in `/a/..;/b`.
+/// Returns whether a server that decodes separators or removes parameters would find a dot segment,
+/// as in `/a/..;/b`.
 fn conceals_dot_segment(path: &str) -> bool {
     if !has_disputed_character(path) {
         return false;
@@ -98,7 +101,8 @@ fn conceals_dot_segment(path: &str) -> bool {
     decoded.split('/').any(|segment| matches!(without_parameters(segment), "." | ".."))
 }
 
-/// Returns whether a normalized path contains a character that only some servers treat as a delimiter.
+/// Returns whether a normalized path contains a character that only some servers treat as a
+/// delimiter.
 fn has_disputed_character(path: &str) -> bool {
     path.contains(';')
         || path.split('%').skip(1).any(|escape| matches!(escape.get(..2), Some("2F" | "5C" | "3B")))
@@ -112,8 +116,9 @@ fn remove_parameters(path: &str) -> String {
     path.split('/').map(without_parameters).collect::<Vec<_>>().join("/")
 }
 
-/// Returns the other paths that a server may derive from a normalized path, by decoding `%2F` or `%5C` to a slash, and by
-/// removing parameters before or after decoding. Returns nothing for a path without these characters.
+/// Returns the other paths that a server may derive from a normalized path, by decoding `%2F` or
+/// `%5C` to a slash, and by removing parameters before or after decoding. Returns nothing for a
+/// path without these characters.
 pub fn interpretations(path: &str) -> Vec<String> {
     if !has_disputed_character(path) {
         return Vec::new();
@@ -140,8 +145,8 @@ pub fn interpretations(path: &str) -> Vec<String> {
     paths.iter().skip(1).map(|path| resolve_segments(path)).collect()
 }
 
-/// Returns the form in which normalized paths are compared. It is decoded, so `/%40a` equals `/@a`, except for the escapes
-/// that are not equivalent to their character.
+/// Returns the form in which normalized paths are compared. It is decoded, so `/%40a` equals `/@a`,
+/// except for the escapes that are not equivalent to their character.
 pub fn comparable(path: &str) -> Cow<'_, [u8]> {
     let mut rest = path.as_bytes();
     if !rest.contains(&b'%') {

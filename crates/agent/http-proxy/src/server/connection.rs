@@ -1,4 +1,5 @@
-//! Life cycle of a connection. One task serves it, and another supervises it, so that requests do not poll timers and signals.
+//! Life cycle of a connection. One task serves it, and another supervises it, so that requests do
+//! not poll timers and signals.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -93,7 +94,8 @@ async fn enforce_timeouts(context: &ConnectionContext, close: oneshot::Sender<()
     }
 }
 
-/// The protocols' futures are boxed, so that a connection occupies only the memory of its current stage.
+/// The protocols' futures are boxed, so that a connection occupies only the memory of its current
+/// stage.
 async fn serve(
     context: Arc<ConnectionContext>,
     stream: ClientStream,

@@ -1,4 +1,5 @@
-//! Accounting for one request, from its headers until the last byte of the response has been written.
+//! Accounting for one request, from its headers until the last byte of the response has been
+//! written.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,7 +19,8 @@ use crate::body::{Body, BodyError};
 use crate::handler::Peer;
 use crate::request::hop_by_hop;
 
-/// Size from which a chunk counts towards the limit for unsent data. hyper buffers only a few smaller ones.
+/// Size from which a chunk counts towards the limit for unsent data. hyper buffers only a few
+/// smaller ones.
 const MIN_COUNTED_BYTES: usize = 2048;
 
 /// A connection on which requests arrive.
@@ -61,7 +63,8 @@ impl HttpConnection {
             self.context.socket.update(|activity| activity.requests += 1);
         } else {
             hop_by_hop::remove(response.headers_mut());
-            // After an unsupported transfer coding, a load balancer may disagree about where the next request starts.
+            // After an unsupported transfer coding, a load balancer may disagree about where the
+            // next request starts.
             let must_close = response.status() == StatusCode::NOT_IMPLEMENTED
                 || server.is_shutting_down.load(Ordering::Relaxed);
             if must_close && !is_http2 {
@@ -136,7 +139,8 @@ impl Drop for Exchange {
     }
 }
 
-/// Response data that keeps its request active until it is written. hyper drops a body as soon as it has buffered the last chunk.
+/// Response data that keeps its request active until it is written. hyper drops a body as soon as
+/// it has buffered the last chunk.
 pub struct Chunk {
     data: Bytes,
     counted_bytes: usize,

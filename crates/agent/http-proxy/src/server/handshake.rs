@@ -118,7 +118,8 @@ async fn accept_tls(
     Ok(if is_http2 { Negotiated::Http2(session) } else { Negotiated::Http1(session) })
 }
 
-/// Reads a ClientHello, which can span records and segments. Also returns all received bytes, and how many of them rustls has.
+/// Reads a ClientHello, which can span records and segments. Also returns all received bytes, and
+/// how many of them rustls has.
 async fn read_hello(stream: &mut ClientStream) -> io::Result<(Accepted, Bytes, usize)> {
     let mut acceptor = Acceptor::default();
     let mut received = BytesMut::new();

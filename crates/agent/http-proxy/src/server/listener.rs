@@ -18,7 +18,8 @@ use crate::client::{ClientInfo, Scheme};
 /// Delays after an error that the next attempt would repeat, such as the lack of file descriptors.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// Idle time after which TCP probes whether a client still exists. Tunnels and streams can be idle for a long time.
+/// Idle time after which TCP probes whether a client still exists. Tunnels and streams can be idle
+/// for a long time.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 

@@ -1,4 +1,5 @@
-//! A client's socket. The task that serves it and the task that supervises it share it, on the same thread.
+//! A client's socket. The task that serves it and the task that supervises it share it, on the same
+//! thread.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -51,7 +52,8 @@ impl Socket {
         result
     }
 
-    /// Waits until the [`ClientStream`] is dropped, which for an upgraded connection is at the end of the tunnel.
+    /// Waits until the [`ClientStream`] is dropped, which for an upgraded connection is at the end
+    /// of the tunnel.
     pub async fn released(&self) {
         self.released.notified().await;
     }
@@ -69,8 +71,9 @@ impl Socket {
         let _ = rustix::net::shutdown(&state.stream, Shutdown::Both);
     }
 
-    /// Discards data until the client closes its side. Closing a socket with unread data sends a reset, which can destroy
-    /// an error response before the client has read it (RFC 9112, section 9.6).
+    /// Discards data until the client closes its side. Closing a socket with unread data sends a
+    /// reset, which can destroy an error response before the client has read it (RFC 9112, section
+    /// 9.6).
     pub async fn linger(self: Arc<Self>) {
         if self.state.lock().has_peer_closed {
             return;

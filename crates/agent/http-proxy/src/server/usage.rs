@@ -1,5 +1,5 @@
-//! Limits on the resources that the requests of all connections hold: HTTP/2 streams, each of which occupies a connection to a
-//! task, and response data that waits for its client.
+//! Limits on the resources that the requests of all connections hold: HTTP/2 streams, each of which
+//! occupies a connection to a task, and response data that waits for its client.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

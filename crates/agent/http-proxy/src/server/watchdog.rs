@@ -1,6 +1,7 @@
 //! Timeouts of a connection (no I/O).
 //!
-//! Requests set no timers. They only update an [`Activity`], which the watchdog samples at a fixed interval.
+//! Requests set no timers. They only update an [`Activity`], which the watchdog samples at a fixed
+//! interval.
 
 use std::time::{Duration, Instant};
 
@@ -120,7 +121,8 @@ impl Watchdog {
 mod tests {
     use super::*;
 
-    /// Samples a constant activity every second, and returns the times of the verdicts up to the abort.
+    /// Samples a constant activity every second, and returns the times of the verdicts up to the
+    /// abort.
     fn verdicts(activity: Activity, is_shutting_down: bool) -> Vec<(u64, Verdict)> {
         let (start, limits) = (Instant::now(), Limits::default());
         let mut watchdog = Watchdog::new(start);

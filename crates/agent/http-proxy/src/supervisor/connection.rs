@@ -42,7 +42,8 @@ impl Connection {
         })
     }
 
-    /// Connects to the process at `path`. Returns `None` and removes the socket if the process has exited or was hung.
+    /// Connects to the process at `path`. Returns `None` and removes the socket if the process has
+    /// exited or was hung.
     pub fn adopt(
         path: &Path,
         supervisor: &Supervisor,

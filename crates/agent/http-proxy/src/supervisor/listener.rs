@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
 
-/// Length of the accept queue, which holds the connections while the proxy restarts. Limited by `net.core.somaxconn`.
+/// Length of the accept queue, which holds the connections while the proxy restarts. Limited by
+/// `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
 
 /// Listens on all IPv4 and IPv6 addresses, or only on IPv4 if the kernel has no IPv6.

@@ -51,7 +51,8 @@ pub fn config(services: impl Into<Vec<HttpServiceAssignment>>) -> Config {
     Config { services: services.into(), ..Config::default() }
 }
 
-/// Returns a service whose ID and name are `name`, with one task at `address`. Sets the port of each route.
+/// Returns a service whose ID and name are `name`, with one task at `address`. Sets the port of
+/// each route.
 pub fn service(
     name: &str,
     address: SocketAddr,
@@ -117,7 +118,8 @@ impl TestProxy {
         Client::http1(self.connect().await).await.send(request).await
     }
 
-    /// Sends `data` on a new connection, and returns everything that the proxy sends until it closes the connection.
+    /// Sends `data` on a new connection, and returns everything that the proxy sends until it
+    /// closes the connection.
     pub async fn send_raw(&self, data: &str) -> String {
         let mut stream = self.connect().await;
         stream.write_all(data.as_bytes()).await.unwrap();
@@ -166,7 +168,8 @@ impl Client {
         Self::Http2(sender)
     }
 
-    /// Sends a request and waits for the response headers. For HTTP/2, a URI in origin form is completed from `Host`.
+    /// Sends a request and waits for the response headers. For HTTP/2, a URI in origin form is
+    /// completed from `Host`.
     pub async fn start(&mut self, mut request: Request<Body>) -> hyper::Result<Response<Incoming>> {
         match self {
             Self::Http1(sender) => {
@@ -200,7 +203,8 @@ pub struct Backend {
 }
 
 impl Backend {
-    /// Starts a server that responds with the method, URI and body of each request, separated by spaces.
+    /// Starts a server that responds with the method, URI and body of each request, separated by
+    /// spaces.
     pub async fn echo() -> Self {
         Self::start(|request: Request<Incoming>| async move {
             let (parts, body) = request.into_parts();

@@ -186,7 +186,8 @@ async fn responds_to_pending_challenges() {
     assert_eq!(proxy.send(get("a.test", path)).await.body(), "token.key");
     assert_eq!(*proxy.send(get("b.test", path)).await.body(), format!("GET {path}"));
 
-    // This client does not know the critical extension, so its error shows that it has received the challenge certificate.
+    // This client does not know the critical extension, so its error shows that it has received the
+    // challenge certificate.
     let error = tls_error(connect(&proxy, &authority.client(&TLS13, "acme-tls/1"), "a.test").await);
     assert!(matches!(error, rustls::Error::InvalidCertificate(_)), "{error}");
     assert_ne!(error, rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer));

@@ -11,7 +11,8 @@ use super::pool::Pool;
 use super::traffic::Outcome;
 use crate::worker::PerWorker;
 
-/// A request that its client cancels after this time is counted as slow. Otherwise, a version that hangs would go unnoticed.
+/// A request that its client cancels after this time is counted as slow. Otherwise, a version that
+/// hangs would go unnoticed.
 const MIN_ABANDONED_LATENCY: Duration = Duration::from_secs(1);
 
 /// A task and its connections.
@@ -42,7 +43,8 @@ impl Backend {
         self.pools.local().get().map_or(0, |pool| pool.active())
     }
 
-    /// Rejects new requests, also from workers that still see the previous configuration, and closes idle connections.
+    /// Rejects new requests, also from workers that still see the previous configuration, and
+    /// closes idle connections.
     pub fn close(&self) {
         for slot in self.pools.iter() {
             self.pool(slot).close();

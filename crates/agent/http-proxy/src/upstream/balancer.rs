@@ -1,4 +1,5 @@
-//! Choice of a backend: by sticky cookie, then by the traffic split, then round-robin with a preference for the lower load.
+//! Choice of a backend: by sticky cookie, then by the traffic split, then round-robin with a
+//! preference for the lower load.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,7 +10,8 @@ use super::backend::Backend;
 use super::sticky::Token;
 use crate::worker::PerWorker;
 
-/// Coprime to 100 and close to the golden ratio of it, which spreads the requests of a share evenly.
+/// Coprime to 100 and close to the golden ratio of it, which spreads the requests of a share
+/// evenly.
 const SPLIT_STRIDE: u64 = 61;
 
 /// Position in the sequence of choices. It outlives a configuration.
@@ -21,8 +23,9 @@ pub struct Rotation {
     canary: PerWorker<AtomicUsize>,
 }
 
-/// Returns whether the request with this number belongs to a share. Each block of 100 requests has exactly `percent` of
-/// them. The pattern shifts between blocks, so that it does not coincide with a pattern in the requests of a client.
+/// Returns whether the request with this number belongs to a share. Each block of 100 requests has
+/// exactly `percent` of them. The pattern shifts between blocks, so that it does not coincide with
+/// a pattern in the requests of a client.
 pub fn is_in_share(number: u64, percent: u32) -> bool {
     (number % 100 * SPLIT_STRIDE + number / 100) % 100 < u64::from(percent)
 }
@@ -32,7 +35,8 @@ pub fn is_in_share(number: u64, percent: u32) -> bool {
 pub struct Balancer {
     /// Empty only if `canary` is empty.
     stable: Vec<Arc<Backend>>,
-    /// Ejection does not apply to these, because it would hide their errors from the comparison of the versions.
+    /// Ejection does not apply to these, because it would hide their errors from the comparison of
+    /// the versions.
     canary: Vec<Arc<Backend>>,
     percent: u32,
 }
@@ -60,7 +64,8 @@ impl Balancer {
         self.stable.len() + self.canary.len()
     }
 
-    /// Chooses the backend for the first attempt of a request. Uses an ejected backend only if its group has no other.
+    /// Chooses the backend for the first attempt of a request. Uses an ejected backend only if its
+    /// group has no other.
     pub fn first(&self, rotation: &Rotation, port: u16, token: Option<Token>) -> Option<&Backend> {
         if let Some(backend) = token.and_then(|token| self.bound(token, port)) {
             return Some(backend);
@@ -92,7 +97,8 @@ impl Balancer {
         .or_else(|| pick(&self.stable, cursor, &eligible))
     }
 
-    /// Returns the backend of a session. Error responses do not end a session, but a share of zero does.
+    /// Returns the backend of a session. Error responses do not end a session, but a share of zero
+    /// does.
     fn bound(&self, token: Token, port: u16) -> Option<&Backend> {
         if self.percent < 100 {
             for backend in &self.stable {

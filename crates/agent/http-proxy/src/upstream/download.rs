@@ -1,4 +1,5 @@
-//! The response body. It keeps the request active, enforces the idle timeout and returns the connection to its pool.
+//! The response body. It keeps the request active, enforces the idle timeout and returns the
+//! connection to its pool.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,7 +16,8 @@ use super::transport::Transport;
 use super::upload::Upload;
 use crate::body::{Body, BodyError};
 
-/// The resources of a request that has received its response headers. The connection is closed before the lease ends.
+/// The resources of a request that has received its response headers. The connection is closed
+/// before the lease ends.
 pub struct Active {
     /// The connection.
     pub transport: Transport,

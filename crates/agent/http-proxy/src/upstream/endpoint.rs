@@ -1,4 +1,5 @@
-//! The identity and state of a task that all workers share. Requests to a healthy task only read it.
+//! The identity and state of a task that all workers share. Requests to a healthy task only read
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -54,7 +55,8 @@ impl Endpoint {
         SocketAddr::new(self.address, replacement.unwrap_or(port))
     }
 
-    /// Returns the time since the task was added, if it is in its startup period and `port` has not accepted a connection.
+    /// Returns the time since the task was added, if it is in its startup period and `port` has not
+    /// accepted a connection.
     pub fn starting_for(&self, port: u16) -> Option<Duration> {
         let age = self.added.elapsed();
         (age < self.startup_period && !self.open_ports.lock().contains(&port)).then_some(age)

@@ -17,7 +17,8 @@ use super::transport::{Channel, SendError, Transport};
 use super::upload::{Phase, Progress, Upload};
 use crate::body::BodyError;
 
-/// Idle time within which a server does not close a connection. The shortest common keep-alive timeout is Gunicorn's 2 s.
+/// Idle time within which a server does not close a connection. The shortest common keep-alive
+/// timeout is Gunicorn's 2 s.
 pub const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// Result of an attempt without a response.

@@ -17,7 +17,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Recent failures of one backend, shared by all workers. A backend without failures is only read.
 ///
-/// Each port has a separate record, so that a route to a broken port does not affect the other routes of the service.
+/// Each port has a separate record, so that a route to a broken port does not affect the other
+/// routes of the service.
 #[derive(Default)]
 pub struct Health {
     has_failures: AtomicBool,
@@ -38,7 +39,8 @@ impl Record {
         self.ejected_until.max(self.probed_until).is_some_and(|until| now < until)
     }
 
-    /// Returns whether a new ejection has started. Concurrent requests fail together, and count as one ejection.
+    /// Returns whether a new ejection has started. Concurrent requests fail together, and count as
+    /// one ejection.
     fn eject(&mut self, now: Instant) -> bool {
         let is_new = self.ejected_until.is_none_or(|until| until <= now);
         if is_new {

@@ -78,7 +78,8 @@ impl Http1 {
         Poll::Pending
     }
 
-    /// Processes the events since the last poll, and returns whether the connection can send another request.
+    /// Processes the events since the last poll, and returns whether the connection can send
+    /// another request.
     pub fn is_reusable(&mut self) -> bool {
         if self.waker.take_or_attach(None) {
             self.drive();
@@ -86,7 +87,8 @@ impl Http1 {
         self.sender.is_ready()
     }
 
-    /// After a response with status 101, returns `Ready` with the socket and the data that followed the response.
+    /// After a response with status 101, returns `Ready` with the socket and the data that followed
+    /// the response.
     pub fn poll_upgrade(&mut self, cx: &mut Context<'_>) -> Poll<Option<(TcpStream, Bytes)>> {
         if self.connection.is_some() {
             let _: Poll<()> = self.poll_with(cx, |_| Poll::Pending);
@@ -99,7 +101,8 @@ impl Http1 {
 
     fn drive(&mut self) {
         let Some(connection) = &mut self.connection else { return };
-        // Errors reach the request through its channels, which are closed when the connection is taken apart.
+        // Errors reach the request through its channels, which are closed when the connection is
+        // taken apart.
         if connection.poll_without_shutdown(&mut self.waker.context()).is_ready() {
             self.parts = self.connection.take().map(|ended| Box::new(ended.into_parts()));
         }

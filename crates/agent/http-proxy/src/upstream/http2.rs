@@ -19,7 +19,8 @@ const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS as u32;
 const MAX_HEADER_BYTES: u32 = 128 * 1024;
 
-/// Handle of an HTTP/2 connection. The pool holds one, and each request another. The connection closes with the last one.
+/// Handle of an HTTP/2 connection. The pool holds one, and each request another. The connection
+/// closes with the last one.
 #[derive(Clone)]
 pub struct Http2 {
     /// Submits a request.
@@ -57,7 +58,8 @@ impl Http2 {
         Arc::strong_count(&self.retired) - 1
     }
 
-    /// Returns whether another request would start without waiting, if this is the handle of the pool.
+    /// Returns whether another request would start without waiting, if this is the handle of the
+    /// pool.
     pub fn has_capacity(&self) -> bool {
         self.streams() < self.peer_max_streams.load(Ordering::Relaxed).clamp(1, MAX_STREAMS)
     }

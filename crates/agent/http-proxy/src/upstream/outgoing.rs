@@ -1,4 +1,5 @@
-//! A request in the form in which it is sent to a task. See [`crate::client`] for the form in which it arrives.
+//! A request in the form in which it is sent to a task. See [`crate::client`] for the form in which
+//! it arrives.
 
 use http::header::{
     CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HOST, TE, TRANSFER_ENCODING, UPGRADE,
@@ -17,7 +18,8 @@ use crate::body::Body;
 
 /// Size of a body that fits in the receive buffer of a task that is not reading.
 const SMALL_BODY_BYTES: u64 = 32 * 1024;
-/// Protocols that carry further HTTP requests, which would bypass routing and middleware in a tunnel.
+/// Protocols that carry further HTTP requests, which would bypass routing and middleware in a
+/// tunnel.
 const DENIED_UPGRADES: [&str; 4] = ["h2c", "h2", "http", "tls"];
 
 /// A request that can be sent more than once.
@@ -28,7 +30,8 @@ pub struct Outgoing {
     pub is_grpc: bool,
     /// The body.
     pub upload: Upload,
-    /// The client's connection after a response with status 101, if the request asks for an upgrade.
+    /// The client's connection after a response with status 101, if the request asks for an
+    /// upgrade.
     pub upgrade: Option<OnUpgrade>,
     is_small: bool,
     method: Method,
@@ -79,7 +82,8 @@ impl Outgoing {
         request
     }
 
-    /// Returns whether the request may be sent again after the task may have processed it (RFC 9110, section 9.2.2).
+    /// Returns whether the request may be sent again after the task may have processed it (RFC
+    /// 9110, section 9.2.2).
     pub fn is_idempotent(&self) -> bool {
         self.method.is_idempotent()
     }
@@ -89,7 +93,8 @@ impl Outgoing {
         self.is_idempotent() && self.is_small
     }
 
-    /// Returns whether the headers of a response with status 101 select one of the requested protocols.
+    /// Returns whether the headers of a response with status 101 select one of the requested
+    /// protocols.
     pub fn accepts_upgrade(&self, response: &HeaderMap) -> bool {
         let mut selected = protocols(response);
         let Some(protocol) = selected.next() else { return false };
@@ -124,7 +129,8 @@ fn declared_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Returns the handle of an upgrade that may be tunneled. Any other upgrade request becomes an ordinary request.
+/// Returns the handle of an upgrade that may be tunneled. Any other upgrade request becomes an
+/// ordinary request.
 fn take_upgrade(parts: &mut Parts, length: Option<u64>) -> Option<OnUpgrade> {
     if !parts.headers.contains_key(UPGRADE) {
         return None;

@@ -93,7 +93,8 @@ impl Pool {
         state.counters.move_into(report);
     }
 
-    /// Rejects new requests and closes the idle connections. The others are closed when their requests end.
+    /// Rejects new requests and closes the idle connections. The others are closed when their
+    /// requests end.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
@@ -101,7 +102,8 @@ impl Pool {
         state.http2.clear();
     }
 
-    /// Returns an existing connection. An HTTP/1.1 connection must have been idle for less than `max_idle`.
+    /// Returns an existing connection. An HTTP/1.1 connection must have been idle for less than
+    /// `max_idle`.
     pub fn checkout(&self, key: Key, max_idle: Duration) -> Option<Transport> {
         if key.protocol == Protocol::Http2 {
             return self.checkout_http2(key);

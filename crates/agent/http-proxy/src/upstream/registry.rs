@@ -17,7 +17,8 @@ const MAX_WAKE_REQUESTS: usize = 256;
 /// Number of removed backends above which the idle ones are dropped with their unreported counts.
 const MAX_REMOVED_BACKENDS: usize = 4096;
 
-/// The backends of all services, with their connections and counters. Only the waiting methods require a runtime.
+/// The backends of all services, with their connections and counters. Only the waiting methods
+/// require a runtime.
 pub struct Upstreams {
     state: Mutex<State>,
     shared: Arc<Shared>,
@@ -48,8 +49,8 @@ impl Upstreams {
         }
     }
 
-    /// Replaces the backends of `services`. A removed task receives no new request after this call. Returns the backends that
-    /// are invalid.
+    /// Replaces the backends of `services`. A removed task receives no new request after this call.
+    /// Returns the backends that are invalid.
     pub fn update(&self, services: &[HttpServiceAssignment]) -> Vec<ConfigError> {
         let mut errors = Vec::new();
         let mut state = self.state.lock();
@@ -82,8 +83,9 @@ impl Upstreams {
         }
     }
 
-    /// Returns the destination of a route, of which the port, the protocol, the timeouts and the sticky cookie are used.
-    /// It stays valid when the configuration changes, and fails with status 503 while the service is not configured.
+    /// Returns the destination of a route, of which the port, the protocol, the timeouts and the
+    /// sticky cookie are used. It stays valid when the configuration changes, and fails with status
+    /// 503 while the service is not configured.
     pub fn target(&self, service_id: &str, route: &HttpRoute) -> Target {
         Target::new(self.service(&mut self.state.lock(), service_id), route)
     }
@@ -96,13 +98,15 @@ impl Upstreams {
         ids.into_iter().collect()
     }
 
-    /// Waits for the ID of a service that must be woken or kept awake. It is repeated while requests wait. Cancel safe.
+    /// Waits for the ID of a service that must be woken or kept awake. It is repeated while
+    /// requests wait. Cancel safe.
     pub async fn wake_request(&self) -> String {
         // `self` owns the sender, so the channel is never closed.
         self.wake_requests.lock().await.recv().await.unwrap_or_default()
     }
 
-    /// Returns the traffic since the previous call, for the versions that had any or have active requests.
+    /// Returns the traffic since the previous call, for the versions that had any or have active
+    /// requests.
     pub fn take_traffic(&self) -> Vec<HttpTraffic> {
         let mut state = self.state.lock();
         let mut reports = BTreeMap::<(&str, u64), HttpTraffic>::new();

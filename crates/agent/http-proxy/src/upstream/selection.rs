@@ -17,9 +17,11 @@ use super::sticky::Token;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connect timeout for the last backend, which allows for lost packets and a full listen queue.
 const LAST_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Initial connect timeout for a starting task. Packets are lost until its network is ready, and TCP retransmits after 1 s.
+/// Initial connect timeout for a starting task. Packets are lost until its network is ready, and
+/// TCP retransmits after 1 s.
 const STARTING_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-/// Bounds of the pause between connection attempts to a starting task, which grows with the age of the task.
+/// Bounds of the pause between connection attempts to a starting task, which grows with the age of
+/// the task.
 const MIN_STARTING_PAUSE: Duration = Duration::from_millis(5);
 const MAX_STARTING_PAUSE: Duration = Duration::from_millis(250);
 const MAX_CONNECT_FAILURES: u32 = 8;
@@ -77,14 +79,16 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Runs `connect`, which opens a connection within the given time. Returns `None` if another backend must be tried.
+    /// Runs `connect`, which opens a connection within the given time. Returns `None` if another
+    /// backend must be tried.
     pub async fn connect<T, F: Future<Output = io::Result<T>>>(
         &mut self,
         lease: &mut Lease,
         connect: impl FnOnce(Duration) -> F,
     ) -> Result<Option<T>, Error> {
         let endpoint = lease.pool.endpoint.clone();
-        // Read first, because another request may end the startup period after this attempt was rejected.
+        // Read first, because another request may end the startup period after this attempt was
+        // rejected.
         let age = endpoint.starting_for(self.port);
         let limit = if self.has_alternative { CONNECT_TIMEOUT } else { LAST_CONNECT_TIMEOUT };
         let timeout = age.map_or(limit, |age| age.max(STARTING_CONNECT_TIMEOUT).min(limit));

@@ -24,7 +24,8 @@ pub const WAKE_INTERVAL: Duration = Duration::from_millis(500);
 /// Requests that may wait for one service, and for all services.
 pub const MAX_HELD_PER_SERVICE: usize = 1024;
 const MAX_HELD: usize = 4096;
-/// Time for which a replacement of the last task is expected, and for which a new task is expected to start listening.
+/// Time for which a replacement of the last task is expected, and for which a new task is expected
+/// to start listening.
 const REPLACEMENT_PERIOD: Duration = Duration::from_secs(15);
 
 /// Resources that all services share.
@@ -66,7 +67,8 @@ pub struct Service {
     held: Semaphore,
     unserved: AtomicU64,
     last_wake: Mutex<Option<Instant>>,
-    /// Whether the managers know of no request, so that they may scale the service to zero at any time.
+    /// Whether the managers know of no request, so that they may scale the service to zero at any
+    /// time.
     is_reported_idle: AtomicBool,
 }
 
@@ -86,7 +88,8 @@ impl Service {
         }
     }
 
-    /// Replaces the backends, keeping the state of those that remain. Returns the removed ones, which are closed.
+    /// Replaces the backends, keeping the state of those that remain. Returns the removed ones,
+    /// which are closed.
     pub fn apply(
         &self,
         assignment: &HttpServiceAssignment,
@@ -155,7 +158,8 @@ impl Service {
             previous.balancer.backends().filter(|backend| !kept.contains(&Arc::as_ptr(backend)));
         let removed: Vec<_> = removed.cloned().collect();
 
-        // Closed after the swap, so that a request that finds a closed backend then finds its replacement.
+        // Closed after the swap, so that a request that finds a closed backend then finds its
+        // replacement.
         for backend in &removed {
             backend.close();
         }
@@ -179,7 +183,8 @@ impl Service {
         }
     }
 
-    /// Announces the first request after a report without traffic. The next report could arrive after the task was stopped.
+    /// Announces the first request after a report without traffic. The next report could arrive
+    /// after the task was stopped.
     pub fn keep_awake(&self) {
         if self.is_reported_idle.load(Ordering::Relaxed)
             && self.is_reported_idle.swap(false, Ordering::Relaxed)
@@ -199,7 +204,8 @@ impl Service {
         self.unserved.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Adds the waiting requests, and those that no task has received since the previous call, to `report`.
+    /// Adds the waiting requests, and those that no task has received since the previous call, to
+    /// `report`.
     pub fn report(&self, report: &mut HttpTraffic) {
         report.requests += self.unserved.swap(0, Ordering::Relaxed);
         report.active += (MAX_HELD_PER_SERVICE - self.held.available_permits()) as u64;

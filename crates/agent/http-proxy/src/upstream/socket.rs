@@ -15,10 +15,12 @@ const KEEPALIVE_PROBES: u32 = 5;
 /// Time for which data may remain unacknowledged. Equal to the time that the keepalive probes take.
 const USER_TIMEOUT_MILLIS: u32 = 10_000;
 
-/// Method by which a connection detects that the node of its task has failed. All connections send keepalive probes.
+/// Method by which a connection detects that the node of its task has failed. All connections send
+/// keepalive probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// The connection also fails if data is not acknowledged. Without this, the kernel retransmits for 15 minutes.
+    /// The connection also fails if data is not acknowledged. Without this, the kernel retransmits
+    /// for 15 minutes.
     Strict,
     /// For transfers that the task may pause by not reading, which `TCP_USER_TIMEOUT` would abort.
     AllowBackpressure,

@@ -8,7 +8,8 @@ use crate::client::Scheme;
 
 const TOKEN_BYTES: usize = 16;
 
-/// Value of the cookie. It is a hash of the random task ID: equal on all nodes, and without information about the cluster.
+/// Value of the cookie. It is a hash of the random task ID: equal on all nodes, and without
+/// information about the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token([u8; TOKEN_BYTES]);
 

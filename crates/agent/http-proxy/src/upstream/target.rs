@@ -32,7 +32,8 @@ use crate::client::ClientInfo;
 /// Time for the last steps of an upgrade, which only flush buffers.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A port of a service, with the options of a route. It always uses the current backends of the service.
+/// A port of a service, with the options of a route. It always uses the current backends of the
+/// service.
 #[derive(Clone)]
 pub struct Target {
     service: Arc<Service>,
@@ -66,8 +67,8 @@ impl Target {
 
     /// Sends a request to a task and returns its response.
     ///
-    /// An upgrade request must still have hyper's `OnUpgrade` extension. After a response with status 101, a separate task
-    /// runs the tunnel.
+    /// An upgrade request must still have hyper's `OnUpgrade` extension. After a response with
+    /// status 101, a separate task runs the tunnel.
     pub async fn send(
         &self,
         request: Request<Body>,
@@ -195,8 +196,8 @@ impl Target {
     }
 }
 
-/// A task may close an idle connection at the moment at which a request is sent. A request that could not be retried in
-/// that case uses only connections that are too recent for that.
+/// A task may close an idle connection at the moment at which a request is sent. A request that
+/// could not be retried in that case uses only connections that are too recent for that.
 fn max_idle_time(outgoing: &Outgoing, selection: &Selection<'_>) -> Duration {
     match (selection.is_resend(), outgoing.is_repeatable()) {
         (true, _) => Duration::ZERO,

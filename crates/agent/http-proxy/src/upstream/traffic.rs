@@ -55,14 +55,16 @@ impl Counters {
     }
 }
 
-/// Returns whether a status reports a failure of the task. Any client can cause 501 and 505 with an unusual request.
+/// Returns whether a status reports a failure of the task. Any client can cause 501 and 505 with an
+/// unusual request.
 pub fn is_server_error(status: StatusCode) -> bool {
     status.is_server_error()
         && status != StatusCode::NOT_IMPLEMENTED
         && status != StatusCode::HTTP_VERSION_NOT_SUPPORTED
 }
 
-/// Returns whether headers or trailers have the gRPC status UNKNOWN, INTERNAL, UNAVAILABLE or DATA_LOSS.
+/// Returns whether headers or trailers have the gRPC status UNKNOWN, INTERNAL, UNAVAILABLE or
+/// DATA_LOSS.
 pub fn is_grpc_server_error(headers: &HeaderMap) -> bool {
     headers
         .get(&GRPC_STATUS)

@@ -82,7 +82,8 @@ impl Transport {
         response.err_into::<SendError>()
     }
 
-    /// Polls `output`, which waits for a part of the response, and the connection if it has no dedicated task.
+    /// Polls `output`, which waits for a part of the response, and the connection if it has no
+    /// dedicated task.
     pub fn poll_with<T>(
         &mut self,
         cx: &mut Context<'_>,

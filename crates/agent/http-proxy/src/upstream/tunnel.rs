@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use super::backend::Lease;
 use super::timeouts::Timer;
 
-/// Maximum idle time after one direction has ended. A peer that ignores the end would otherwise keep the service awake.
+/// Maximum idle time after one direction has ended. A peer that ignores the end would otherwise
+/// keep the service awake.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to a task. It counts as an active request until it is dropped.

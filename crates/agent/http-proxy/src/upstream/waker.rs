@@ -1,7 +1,9 @@
-//! The waker of an HTTP/1.1 connection, which has no dedicated task and is polled by the request that uses it.
+//! The waker of an HTTP/1.1 connection, which has no dedicated task and is polled by the request
+//! that uses it.
 //!
-//! It records whether the connection must be polled, and forwards a wake-up only while the request is suspended. The
-//! wake-ups that hyper sends between the two ends of its channels therefore never reach the scheduler.
+//! It records whether the connection must be polled, and forwards a wake-up only while the request
+//! is suspended. The wake-ups that hyper sends between the two ends of its channels therefore never
+//! reach the scheduler.
 
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
@@ -54,7 +56,8 @@ impl ConnectionWaker {
         self.signal.0.lock().task = None;
     }
 
-    /// Consumes a recorded wake-up and returns true. Without one, the next wake-up is forwarded to `task`.
+    /// Consumes a recorded wake-up and returns true. Without one, the next wake-up is forwarded to
+    /// `task`.
     pub fn take_or_attach(&self, task: Option<&Waker>) -> bool {
         let mut state = self.signal.0.lock();
         let woken = std::mem::take(&mut state.woken);

@@ -1,7 +1,7 @@
 //! Adapter between a [`Store`] and `rustic_core`.
 //!
-//! The library ignores some errors and does not expose the causes of others. The adapter therefore records the first failure
-//! of the job, and rejects all modifications after it.
+//! The library ignores some errors and does not expose the causes of others. The adapter therefore
+//! records the first failure of the job, and rejects all modifications after it.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -64,7 +64,8 @@ impl Backend {
         *self.lock_deadline.lock() = Some(deadline);
     }
 
-    /// Converts a result of the library. An error without a recorded cause was caused by the contents of the repository.
+    /// Converts a result of the library. An error without a recorded cause was caused by the
+    /// contents of the repository.
     pub fn convert<T>(&self, operation: &str, result: RusticResult<T>) -> Result<T> {
         self.check()?;
         result.map_err(|_| corrupt(format_args!("failed to {operation}")))

@@ -32,7 +32,8 @@ pub fn create(
     }
 
     let mut options = BackupOptions::default();
-    // Read every file. A write through a memory mapping can leave the size and timestamps unchanged.
+    // Read every file. A write through a memory mapping can leave the size and timestamps
+    // unchanged.
     options.parent_opts.force = true;
 
     with_lock(&files, Mode::Shared, || {
@@ -48,8 +49,9 @@ pub fn create(
     })
 }
 
-/// Checks that the snapshot has `expected` entries and that their contents are in the index. The library omits an entry after
-/// any error, and a blob if it has just stored one of the other type with the same ID.
+/// Checks that the snapshot has `expected` entries and that their contents are in the index. The
+/// library omits an entry after any error, and a blob if it has just stored one of the other type
+/// with the same ID.
 fn check_complete(
     files: &Files,
     index: &Index,

@@ -18,7 +18,8 @@ pub fn other(message: impl Display) -> JobError {
     JobError::new(ErrorKind::Other, message.to_string())
 }
 
-/// Returns the error for a failed operation on a file of a volume. `path` starts with the volume's mount point.
+/// Returns the error for a failed operation on a file of a volume. `path` starts with the volume's
+/// mount point.
 pub fn file_error(operation: &str, path: &Path, error: impl Into<io::Error>) -> JobError {
     let error = error.into();
     let path: PathBuf = Path::new("/").iter().chain(path.iter().skip(2)).collect();

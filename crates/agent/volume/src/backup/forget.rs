@@ -1,7 +1,8 @@
 //! Deletion of old snapshots and their data.
 //!
-//! Each step leaves a valid repository: snapshots are deleted first, then the new packs and index are written, and then the
-//! old index and the old packs are deleted. The next run removes what an interrupted one left.
+//! Each step leaves a valid repository: snapshots are deleted first, then the new packs and index
+//! are written, and then the old index and the old packs are deleted. The next run removes what an
+//! interrupted one left.
 
 use std::collections::HashSet;
 
@@ -15,7 +16,8 @@ use super::repository::{self, Files, Handle};
 use super::snapshot;
 use crate::job::{ErrorKind, JobError, Repository, Retention};
 
-/// Deletes the snapshots that `retention` does not keep, and all unused data. Fails if `retention` keeps nothing.
+/// Deletes the snapshots that `retention` does not keep, and all unused data. Fails if `retention`
+/// keeps nothing.
 pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
     let policy = keep_options(retention)?;
     let (files, handle) = repository::open(repository)?;
@@ -31,8 +33,9 @@ pub fn forget(repository: &Repository, retention: Retention) -> Result<()> {
     })
 }
 
-/// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a node whose clock was ahead
-/// would otherwise cause the deletion of the backup that was just created.
+/// Returns the snapshots to delete. Those dated in the future are kept and not counted, because a
+/// node whose clock was ahead would otherwise cause the deletion of the backup that was just
+/// created.
 fn expired_ids(
     policy: &KeepOptions,
     mut snapshots: Vec<SnapshotFile>,

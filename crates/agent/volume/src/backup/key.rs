@@ -7,7 +7,8 @@ use super::backend::Backend;
 use super::cipher::{Cipher, hash, random_bytes};
 use super::error::{Result, corrupt, other};
 
-/// N, r and p of scrypt for new keys. OWASP rates them as equal to the library's, which need 128 MiB instead of 32 MiB.
+/// N, r and p of scrypt for new keys. OWASP rates them as equal to the library's, which need 128
+/// MiB instead of 32 MiB.
 const SCRYPT_PARAMS: (u32, u32, u32) = (1 << 15, 8, 3);
 /// Maximum product of N and r in an existing key, which corresponds to 256 MiB.
 const MAX_SCRYPT_BLOCKS: u32 = 1 << 21;

@@ -1,6 +1,7 @@
 //! restic's lock files, which prevent a prune from deleting the data of a concurrent backup.
 //!
-//! A process writes its lock and then looks for conflicting ones, so at least one of two processes detects the other.
+//! A process writes its lock and then looks for conflicting ones, so at least one of two processes
+//! detects the other.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, SystemTime};
@@ -21,7 +22,8 @@ const USERNAME: &str = "swarmd";
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Time without a refresh after which the owner stops modifying the repository.
 const LEASE: Duration = Duration::from_secs(300);
-/// Age at which a lock of this program is stale. The difference from [`LEASE`] allows for clock skew.
+/// Age at which a lock of this program is stale. The difference from [`LEASE`] allows for clock
+/// skew.
 const STALE_AGE: SignedDuration = SignedDuration::from_mins(10);
 /// Age at which a lock of restic is stale.
 const RESTIC_STALE_AGE: SignedDuration = SignedDuration::from_mins(30);
@@ -96,7 +98,8 @@ pub fn with_lock<T>(files: &Files, mode: Mode, work: impl FnOnce() -> Result<T>)
     result
 }
 
-/// Replaces the lock periodically until `finished` is disconnected. If that keeps failing, the lease ends the job.
+/// Replaces the lock periodically until `finished` is disconnected. If that keeps failing, the
+/// lease ends the job.
 fn refresh(files: &Files, mode: Mode, id: &mut Id, finished: &Receiver<()>) {
     while finished.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         if let Ok(new_id) = write(files, mode) {

@@ -1,5 +1,5 @@
-//! Conversions between file metadata and the nodes of a snapshot. Owners are numeric, because user names are those of the
-//! container.
+//! Conversions between file metadata and the nodes of a snapshot. Owners are numeric, because user
+//! names are those of the container.
 
 use std::fs;
 use std::io;
@@ -35,7 +35,8 @@ struct Xattr {
     value: String,
 }
 
-/// Returns the node of a file. It omits what differs between copies of the file, so that their trees are deduplicated.
+/// Returns the node of a file. It omits what differs between copies of the file, so that their
+/// trees are deduplicated.
 pub fn read(path: &Path, stat: &fs::Metadata) -> io::Result<Node> {
     let device = stat.rdev();
     let (node_type, type_bits) = match FileType::from_raw_mode(stat.mode()) {

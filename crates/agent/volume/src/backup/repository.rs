@@ -58,7 +58,8 @@ pub fn prepare(repository: &Repository) -> Result<()> {
     }
 
     let backend = Arc::new(Backend::new(store::new(&repository.storage)?));
-    // An interrupted attempt may have left a key. A second one for the same password would make the master key ambiguous.
+    // An interrupted attempt may have left a key. A second one for the same password would make the
+    // master key ambiguous.
     let key = match key::find(&backend, &repository.password)? {
         Some(key) => key,
         None => key::create(&backend, &repository.password)?,
@@ -66,7 +67,8 @@ pub fn prepare(repository: &Repository) -> Result<()> {
     write_config(&backend, key)
 }
 
-/// Returns whether the repository exists. Fails if it has data but no config file, so that it is not created again.
+/// Returns whether the repository exists. Fails if it has data but no config file, so that it is
+/// not created again.
 fn exists(backend: &Backend) -> Result<bool> {
     if !backend.files(FileType::Config)?.is_empty() {
         return Ok(true);

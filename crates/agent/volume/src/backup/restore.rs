@@ -53,8 +53,9 @@ pub fn restore(
     Ok(snapshot::summarize(&snapshot))
 }
 
-/// Returns the number of bytes to download. Fails as soon as the files need more than `available` bytes of disk space, which
-/// also bounds the traversal of a snapshot whose trees refer to each other many times.
+/// Returns the number of bytes to download. Fails as soon as the files need more than `available`
+/// bytes of disk space, which also bounds the traversal of a snapshot whose trees refer to each
+/// other many times.
 fn measure(trees: &mut Trees<'_>, index: &Index, tree: TreeId, available: u64) -> Result<u64> {
     let mut total_bytes = 0;
     let mut disk_usage = 0;

@@ -1,7 +1,8 @@
 //! The files of a volume as input for a backup.
 //!
-//! A volume with a dump is in use during its backup. A file that is deleted before it is opened is not part of the snapshot,
-//! and a file that grows is stored with the size that it had when it was opened. Any other error fails the job.
+//! A volume with a dump is in use during its backup. A file that is deleted before it is opened is
+//! not part of the snapshot, and a file that grows is stored with the size that it had when it was
+//! opened. Any other error fails the job.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Take};
@@ -129,7 +130,8 @@ impl Read for Contents {
     }
 }
 
-/// Depth-first traversal in the order of a snapshot. Contains the paths that remain, in reverse order.
+/// Depth-first traversal in the order of a snapshot. Contains the paths that remain, in reverse
+/// order.
 struct Walk(Vec<PathBuf>);
 
 impl Walk {

@@ -16,10 +16,12 @@ pub const MAX_READ_SIZE: u64 = 256 << 20;
 
 /// A directory or an S3 prefix.
 pub trait Store: Send + Sync {
-    /// Returns the IDs and sizes of the files in `dir` and its subdirectories. Ignores files whose name is not an ID.
+    /// Returns the IDs and sizes of the files in `dir` and its subdirectories. Ignores files whose
+    /// name is not an ID.
     fn list(&self, dir: &str) -> Result<Vec<(Id, u64)>>;
 
-    /// Reads a file, or the part of `range` that is within it. Returns `None` if the file does not exist.
+    /// Reads a file, or the part of `range` that is within it. Returns `None` if the file does not
+    /// exist.
     fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>>;
 
     /// Writes a file atomically and durably.

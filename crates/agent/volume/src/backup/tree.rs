@@ -13,7 +13,8 @@ use super::blob::{Blob, Index};
 use super::error::{Result, corrupt};
 use super::repository::Files;
 
-/// Size of the aligned blocks in which trees are read, in bytes. One request per tree would be slow on S3.
+/// Size of the aligned blocks in which trees are read, in bytes. One request per tree would be slow
+/// on S3.
 const BLOCK_SIZE: u64 = 256 << 10;
 /// Maximum number of cached blocks.
 const MAX_CACHED_BLOCKS: usize = 64;
@@ -47,8 +48,9 @@ impl<'a> Trees<'a> {
         Self { files, index, cache: HashMap::new() }
     }
 
-    /// Finds the directory that was backed up. restic records its absolute path, but nests it only in the directories that
-    /// were named on the command line. For a snapshot of several paths, the result is the top-level tree.
+    /// Finds the directory that was backed up. restic records its absolute path, but nests it only
+    /// in the directories that were named on the command line. For a snapshot of several paths, the
+    /// result is the top-level tree.
     pub fn find_root(&mut self, snapshot: &SnapshotFile) -> Result<Root> {
         if let [path] = snapshot.paths.iter().collect::<Vec<_>>()[..] {
             let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
@@ -143,7 +145,8 @@ fn subtree(node: &Node) -> Result<TreeId> {
     node.subtree.ok_or_else(|| corrupt(format_args!("directory {:?} has no tree", node.name)))
 }
 
-/// Returns the path of an entry of `dir`. The limit on its length also bounds the depth of a traversal.
+/// Returns the path of an entry of `dir`. The limit on its length also bounds the depth of a
+/// traversal.
 fn child_path(dir: &Path, node: &Node) -> Result<PathBuf> {
     let name = node.name();
     let bytes = name.as_bytes();

@@ -1,7 +1,8 @@
 //! Creation of the files of a snapshot.
 //!
-//! Every file is created exclusively, so no path leads through a symbolic link from the snapshot. Contents are written in
-//! batches that are sorted by their position in the repository, so that one request returns many blobs.
+//! Every file is created exclusively, so no path leads through a symbolic link from the snapshot.
+//! Contents are written in batches that are sorted by their position in the repository, so that one
+//! request returns many blobs.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};

@@ -40,7 +40,8 @@ pub fn next_data(file: &File, offset: u64) -> io::Result<Option<u64>> {
     find(file, SeekFrom::Data(offset))
 }
 
-/// Returns the start of the next hole or the end of the file, or `None` if `offset` is beyond the end.
+/// Returns the start of the next hole or the end of the file, or `None` if `offset` is beyond the
+/// end.
 pub fn next_hole(file: &File, offset: u64) -> io::Result<Option<u64>> {
     find(file, SeekFrom::Hole(offset))
 }

@@ -1,4 +1,5 @@
-//! The tree that is written. Entries are untrusted: each name is one component, resolved in an open directory.
+//! The tree that is written. Entries are untrusted: each name is one component, resolved in an open
+//! directory.
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -63,7 +64,8 @@ pub struct Destination<'a> {
     /// Randomly keyed hashes of the names that were applied in the directories of `stack`.
     names: Vec<u64>,
     hasher: RandomState,
-    /// Existing inodes with several links that an entry has reused. No other entry may, because it is a different file.
+    /// Existing inodes with several links that an entry has reused. No other entry may, because it
+    /// is a different file.
     reused_links: HashSet<u64>,
 }
 
@@ -112,7 +114,8 @@ impl<'a> Destination<'a> {
             Kind::File(_) => return place.file(&mut self.reused_links).map(Some),
             Kind::Special(special) => place.special(special, &mut self.reused_links)?,
             Kind::HardLink(target) => match place.hard_link(target) {
-                // A changing directory can list a name twice, so a later entry may have replaced the target.
+                // A changing directory can list a name twice, so a later entry may have replaced
+                // the target.
                 Err(error) if self.is_live && error.is_race() => {}
                 result => result?,
             },
@@ -249,7 +252,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Returns whether an entry may modify an existing inode, and reserves the inode if it has other names.
+/// Returns whether an entry may modify an existing inode, and reserves the inode if it has other
+/// names.
 fn reuse(stat: &Statx, reused_links: &mut HashSet<u64>) -> bool {
     stat.stx_nlink == 1
         || (reused_links.len() < MAX_REUSED_LINKS && reused_links.insert(stat.stx_ino))

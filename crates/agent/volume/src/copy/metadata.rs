@@ -29,7 +29,8 @@ pub enum Inode<'a> {
     Path(&'a Path),
 }
 
-/// Returns the status of a directory entry without following it, or of `dir` itself if `name` is empty.
+/// Returns the status of a directory entry without following it, or of `dir` itself if `name` is
+/// empty.
 pub fn stat(dir: impl AsFd, name: impl rustix::path::Arg) -> rustix::io::Result<Statx> {
     fs::statx(dir, name, AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH, StatxFlags::BASIC_STATS)
 }
@@ -63,7 +64,8 @@ pub fn apply(inode: Inode<'_>, metadata: &Metadata, path: &Path) -> Result<()> {
         return Err(Error::Protocol("invalid file metadata"));
     }
 
-    // The order matters: a new owner clears capabilities and the setuid bit, and an ACL changes the mode.
+    // The order matters: a new owner clears capabilities and the setuid bit, and an ACL changes the
+    // mode.
     let owner_differs = (current.stx_uid, current.stx_gid) != (metadata.uid, metadata.gid);
     if owner_differs {
         inode.set_owner(metadata.uid, metadata.gid).context("set the owner of", path)?;

@@ -1,11 +1,13 @@
-//! Messages of a transfer. Each is a Protocol Buffers message that follows its length as a little-endian `u32`.
+//! Messages of a transfer. Each is a Protocol Buffers message that follows its length as a
+//! little-endian `u32`.
 //!
-//! The sender starts with [`Request::Announce`]. Each pass is [`Request::Begin`], the entries of the tree in depth-first
-//! order, and [`Request::End`]. A new `Begin` cancels an incomplete pass.
+//! The sender starts with [`Request::Announce`]. Each pass is [`Request::Begin`], the entries of
+//! the tree in depth-first order, and [`Request::End`]. A new `Begin` cancels an incomplete pass.
 //!
-//! The receiver responds to each regular file with a [`Status`], and queues the file unless it is current. Requests for
-//! contents apply to the oldest queued file, until [`Request::Close`]. The sender is up to [`FILE_WINDOW`] entries ahead of
-//! the contents, so small files need no round trip.
+//! The receiver responds to each regular file with a [`Status`], and queues the file unless it is
+//! current. Requests for contents apply to the oldest queued file, until [`Request::Close`]. The
+//! sender is up to [`FILE_WINDOW`] entries ahead of the contents, so small files need no round
+//! trip.
 
 use prost::{Message, Oneof};
 
@@ -52,7 +54,8 @@ pub enum Request {
     Hole(Extent),
     #[prost(message, tag = "8")]
     Close(Close),
-    /// Completes the pass, and states whether the copy has converged. The response is [`Response::Ended`].
+    /// Completes the pass, and states whether the copy has converged. The response is
+    /// [`Response::Ended`].
     #[prost(bool, tag = "9")]
     End(bool),
     /// The sender's error message.
@@ -202,7 +205,8 @@ pub struct Close {
     pub metadata: Option<Metadata>,
     #[prost(uint64, tag = "2")]
     pub size: u64,
-    /// The copy is current for as long as the file has this stamp. Empty if the file could change without a new stamp.
+    /// The copy is current for as long as the file has this stamp. Empty if the file could change
+    /// without a new stamp.
     #[prost(bytes, tag = "3")]
     pub stamp: Vec<u8>,
 }

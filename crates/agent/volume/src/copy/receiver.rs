@@ -24,7 +24,8 @@ use super::walk::{self, PAGE_SIZE, Usage};
 use crate::control::Control;
 use crate::job::Event;
 
-/// Maximum number of stored stamps, which take 52 MB. Every pass compares the contents of the remaining files.
+/// Maximum number of stored stamps, which take 52 MB. Every pass compares the contents of the
+/// remaining files.
 const MAX_STAMPS: usize = 1_800_000;
 /// Maximum number of characters of the sender's error message.
 const MAX_MESSAGE_CHARS: usize = 1000;
@@ -113,7 +114,8 @@ struct Receiver<'a> {
     pass: Option<(Pass, Destination<'a>)>,
     /// Files that await their contents, oldest first.
     files: VecDeque<QueuedFile>,
-    /// Stamps of the source files that local inodes are exact copies of. Removed before an inode is written.
+    /// Stamps of the source files that local inodes are exact copies of. Removed before an inode is
+    /// written.
     stamps: HashMap<u64, Hash>,
     has_converged: bool,
     has_unsynced_files: bool,
@@ -181,7 +183,8 @@ impl<'a> Receiver<'a> {
         let mut file = QueuedFile::open(self.root, slot)?;
         self.stamps.remove(&file.inode);
 
-        // A changing directory can list a file twice. The first transfer would invalidate the hashes for the second.
+        // A changing directory can list a file twice. The first transfer would invalidate the
+        // hashes for the second.
         if is_reused {
             for earlier in self.files.iter_mut().filter(|earlier| earlier.inode == file.inode) {
                 earlier.is_superseded = true;

@@ -12,7 +12,8 @@ use super::metadata::{self, Inode};
 use super::root::Root;
 use super::source::{Item, Source, SourceFile};
 
-/// Clones a tree that is not changing. The result is not synced, because that would keep the containers frozen.
+/// Clones a tree that is not changing. The result is not synced, because that would keep the
+/// containers frozen.
 pub fn run(from: &Root, to: &Root) -> Result<()> {
     probe(to)?;
 

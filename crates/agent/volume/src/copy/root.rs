@@ -25,7 +25,8 @@ pub struct Root {
 }
 
 impl Root {
-    /// Opens the directory, and raises the limit of open files for the traversal and the queued files.
+    /// Opens the directory, and raises the limit of open files for the traversal and the queued
+    /// files.
     pub fn new(path: &Path) -> Result<Self> {
         use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
         let maximum = getrlimit(Resource::Nofile).maximum;
@@ -44,7 +45,8 @@ impl Root {
             .context("open", path)
     }
 
-    /// Returns an absolute path, for system calls that accept no directory descriptor. The mount does not follow links.
+    /// Returns an absolute path, for system calls that accept no directory descriptor. The mount
+    /// does not follow links.
     pub fn absolute(&self, path: &Path) -> PathBuf {
         self.path.join(path)
     }
@@ -64,7 +66,8 @@ pub fn parse_name(name: &[u8]) -> Result<&OsStr> {
     Ok(OsStr::from_bytes(name))
 }
 
-/// Returns the path of an entry of `parent`, which is `depth` directories deep. Fails if it exceeds a limit.
+/// Returns the path of an entry of `parent`, which is `depth` directories deep. Fails if it exceeds
+/// a limit.
 pub fn join(parent: &Path, name: &OsStr, depth: usize) -> Result<PathBuf> {
     let path = parent.join(name);
     if path.as_os_str().len() > MAX_PATH_LEN {

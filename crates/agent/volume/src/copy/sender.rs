@@ -24,7 +24,8 @@ const MAX_INITIAL_PASSES: u64 = 5;
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 /// Ratio of that pause to the duration of the previous pass, which limits the load on the source.
 const PAUSE_FACTOR: u32 = 3;
-/// Maximum time that the first pass waits for reliable stamps, without which the second pass reads the files again.
+/// Maximum time that the first pass waits for reliable stamps, without which the second pass reads
+/// the files again.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of files after which entries are flushed, so that the receiver works in parallel.
 const FLUSH_INTERVAL: usize = FILE_WINDOW / 8;
@@ -164,7 +165,8 @@ impl Sender<'_> {
     }
 }
 
-/// Returns whether further passes would not shorten the final pass much: the backlog is small or no longer shrinks.
+/// Returns whether further passes would not shorten the final pass much: the backlog is small or no
+/// longer shrinks.
 fn has_converged(passes: u64, backlog: u64, previous_backlog: u64) -> bool {
     backlog <= SMALL_BACKLOG || backlog > previous_backlog / 4 * 3 || passes >= MAX_INITIAL_PASSES
 }

@@ -15,7 +15,8 @@ use super::root::Root;
 use super::stamp;
 use super::walk::{Step, Walk};
 
-/// Maximum memory for the paths of inodes with hard links that the traversal has not reached yet, in bytes.
+/// Maximum memory for the paths of inodes with hard links that the traversal has not reached yet,
+/// in bytes.
 const MAX_LINK_TABLE_SIZE: usize = 112 << 20;
 /// Memory for an inode in that table in addition to its path, in bytes.
 const LINK_OVERHEAD: usize = 96;
@@ -98,7 +99,8 @@ impl<'a> Source<'a> {
         Ok(Special { metadata, target, device })
     }
 
-    /// Returns the path at which this pass has already visited the inode, or records `path` for its other links.
+    /// Returns the path at which this pass has already visited the inode, or records `path` for its
+    /// other links.
     fn earlier_link(&mut self, path: &Path, stat: &Statx) -> Result<Option<Vec<u8>>> {
         if stat.stx_nlink < 2 {
             return Ok(None);

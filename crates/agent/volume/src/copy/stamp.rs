@@ -1,10 +1,11 @@
 //! Stamps, which prove that a file has not changed since it was read.
 //!
-//! A stamp covers the inode number, the size and the change time, which a container cannot set. That alone misses a write
-//! within the same clock tick, and a write through a memory mapping to a page that is already dirty. A stamp is therefore
-//! reliable only if the filesystem was synced well after the change time and before the file was read: writeback
-//! write-protects the pages, so the next write faults and sets a later change time. Ext4, XFS and Btrfs behave this way. On
-//! other filesystems, and for recently changed files, every pass compares the contents.
+//! A stamp covers the inode number, the size and the change time, which a container cannot set.
+//! That alone misses a write within the same clock tick, and a write through a memory mapping to a
+//! page that is already dirty. A stamp is therefore reliable only if the filesystem was synced well
+//! after the change time and before the file was read: writeback write-protects the pages, so the
+//! next write faults and sets a later change time. Ext4, XFS and Btrfs behave this way. On other
+//! filesystems, and for recently changed files, every pass compares the contents.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -20,7 +21,8 @@ use super::block::{self, Hash};
 use super::error::{Context, Result};
 use super::root::{DIRECTORY, Root};
 
-/// Minimum age of a change time. Exceeds the timestamp granularity and the duration of a write in progress.
+/// Minimum age of a change time. Exceeds the timestamp granularity and the duration of a write in
+/// progress.
 const SAFETY_WINDOW: Duration = Duration::from_secs(2);
 /// Minimum time between syncs, which affect all users of the filesystem.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +48,8 @@ pub enum Reliability {
     Unreliable,
 }
 
-/// Syncs the source's filesystem in the background, so that a slow sync never delays the final pass.
+/// Syncs the source's filesystem in the background, so that a slow sync never delays the final
+/// pass.
 pub struct Writeback {
     /// Stamps with an earlier change time are reliable. Seconds since the Unix epoch.
     synced_before: Arc<AtomicI64>,

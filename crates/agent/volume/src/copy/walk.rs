@@ -102,7 +102,8 @@ pub fn measure(root: &Root) -> Result<Usage> {
     Ok(Usage { bytes: bytes.round() as u64, inodes: inodes.round() as u64 })
 }
 
-/// Returns the disk space of an inode, except for space that is preallocated beyond its end and therefore not copied.
+/// Returns the disk space of an inode, except for space that is preallocated beyond its end and
+/// therefore not copied.
 pub fn allocated_bytes(stat: &Statx) -> u64 {
     stat.stx_blocks.saturating_mul(512).min(stat.stx_size.next_multiple_of(PAGE_SIZE))
 }

@@ -81,7 +81,8 @@ async fn final_pass_removes_stale_and_inherited_attributes() {
     {
         rustix::fs::lremovexattr(trees.source.join(path), name).unwrap();
     }
-    // A moved file does not inherit the default ACL, but its copy does. A write clears the capability.
+    // A moved file does not inherit the default ACL, but its copy does. A write clears the
+    // capability.
     shell(&trees.source, "echo new > new; mv new dir/; echo more >> setuid");
     set_xattr(&trees.source.join("setuid"), "security.capability", &CAPABILITY);
     transfer.finalize().await;

@@ -1,4 +1,5 @@
-//! Temporary filesystems in a mount namespace that is private to the test's thread and its child processes.
+//! Temporary filesystems in a mount namespace that is private to the test's thread and its child
+//! processes.
 
 use std::path::Path;
 use std::process::Command;

@@ -37,7 +37,8 @@ fn special(name: &str, mode: u32, target: &str) -> Request {
     )
 }
 
-/// Sends the start of a final pass, `requests` and `trailer`. Checks that nothing outside of the destination changes.
+/// Sends the start of a final pass, `requests` and `trailer`. Checks that nothing outside of the
+/// destination changes.
 async fn receive(requests: Vec<Request>, trailer: &[u8]) -> JobError {
     let trees = Trees::create();
     fs::write(trees.source.join("secret"), "secret").unwrap();

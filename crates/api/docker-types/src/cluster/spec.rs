@@ -1,5 +1,5 @@
-//! Cluster settings JSON. The Docker CLI sends the full spec, while other clients send only the changed fields, so omitted
-//! or zero values are left unchanged.
+//! Cluster settings JSON. The Docker CLI sends the full spec, while other clients send only the
+//! changed fields, so omitted or zero values are left unchanged.
 
 use swarm_api::{self as api, defaults};
 
@@ -8,7 +8,8 @@ use crate::wire::decode::Result;
 use crate::wire::value::{Nanos, Sensitive, Unsupported, ZeroIsUnset};
 use crate::wire::{Mirror, StringMap, objects};
 
-/// Docker's default election timeout, in ticks. As in Docker, the ticks of the cluster spec are stored but have no effect.
+/// Docker's default election timeout, in ticks. As in Docker, the ticks of the cluster spec are
+/// stored but have no effect.
 const ELECTION_TICK: u64 = 10;
 /// Docker's default heartbeat tick. See [`ELECTION_TICK`].
 const HEARTBEAT_TICK: u64 = 1;
@@ -49,7 +50,8 @@ objects! {
     pub struct CaConfig {
         node_cert_expiry: ZeroIsUnset<Nanos> [omitempty],
         force_rotate: Option<u64> [omitempty],
-        /// PEM certificate of a new root CA. If it and the key are empty, the managers generate them.
+        /// PEM certificate of a new root CA. If it and the key are empty, the managers generate
+        /// them.
         signing_cert: String as "SigningCACert" [omitempty],
         signing_key: Sensitive as "SigningCAKey" [omitempty],
         external_cas: Unsupported as "ExternalCAs" [omitempty],
@@ -101,7 +103,8 @@ impl ClusterSpec {
         !self.ca_config.signing_cert.is_empty() || !self.ca_config.signing_key.0.is_empty()
     }
 
-    /// Returns whether the client requested a root CA rotation, by providing a CA or changing `ForceRotate`.
+    /// Returns whether the client requested a root CA rotation, by providing a CA or changing
+    /// `ForceRotate`.
     pub fn requests_ca_rotation(&self, spec: &api::ClusterSpec) -> bool {
         let force_rotate = self.ca_config.force_rotate;
         self.has_signing_ca() || force_rotate.is_some_and(|count| count != spec.force_rotate)

@@ -40,7 +40,8 @@ objects! {
         shell: Vec<String> [omitempty],
     }
 
-    /// Health check of a container or image. Durations are in nanoseconds, and zero values are inherited.
+    /// Health check of a container or image. Durations are in nanoseconds, and zero values are
+    /// inherited.
     pub struct Healthcheck {
         test: Vec<String> [omitempty],
         interval: u64 [omitempty],

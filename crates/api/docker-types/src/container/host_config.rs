@@ -7,7 +7,8 @@ use serde::Serialize;
 use super::network_settings::PortBinding;
 use crate::spec::mount::Mount;
 
-/// `HostConfig` of a create request or an inspect response. As in Docker, zero values select the defaults.
+/// `HostConfig` of a create request or an inspect response. As in Docker, zero values select the
+/// defaults.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HostConfig {
@@ -126,7 +127,8 @@ pub struct ThrottleDevice {
     pub rate: u64,
 }
 
-/// Options that have no effect on Linux, but that clients expect in inspect responses. Always serialized as zero values.
+/// Options that have no effect on Linux, but that clients expect in inspect responses. Always
+/// serialized as zero values.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UnsupportedOptions {

@@ -30,7 +30,8 @@ objects! {
         process_label: String,
         app_armor_profile: String,
         exec_ids: Option<Vec<String>> as "ExecIDs",
-        /// A serialized `HostConfig` in which the values of the create request appear exactly as the client sent them.
+        /// A serialized `HostConfig` in which the values of the create request appear exactly as
+        /// the client sent them.
         host_config: Value,
         graph_driver: GraphDriver,
         size_rw: Option<u64> [omitempty],

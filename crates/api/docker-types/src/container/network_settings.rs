@@ -7,12 +7,14 @@ use serde::{Deserialize, Serialize};
 use crate::wire::objects;
 
 objects! {
-    /// `NetworkSettings` of an inspect response. The address fields repeat the default bridge endpoint for older clients.
+    /// `NetworkSettings` of an inspect response. The address fields repeat the default bridge
+    /// endpoint for older clients.
     pub struct NetworkSettings {
         bridge: String,
         sandbox_id: String as "SandboxID",
         sandbox_key: String,
-        /// Host bindings by container port, such as `80/tcp`. `None` if the port is exposed but not published.
+        /// Host bindings by container port, such as `80/tcp`. `None` if the port is exposed but not
+        /// published.
         ports: BTreeMap<String, Option<Vec<PortBinding>>>,
         hairpin_mode: bool,
         link_local_ipv6_address: String as "LinkLocalIPv6Address",

@@ -5,7 +5,8 @@ use swarm_api::{CgroupOptions, TaskSpec};
 
 use crate::spec::container::{ipc_mode, pull_policy};
 
-/// Returns a label and a value for each cgroup, device, namespace and interface setting that is not the default.
+/// Returns a label and a value for each cgroup, device, namespace and interface setting that is not
+/// the default.
 pub fn runtime_settings(task: &TaskSpec) -> Vec<(&'static str, String)> {
     let Some(container) = &task.container else { return Vec::new() };
     let access = container.host_access.clone().unwrap_or_default();

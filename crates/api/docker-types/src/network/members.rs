@@ -90,7 +90,8 @@ pub struct NetworkTask {
 }
 
 impl NetworkEndpoint {
-    /// Creates the endpoint of a container with `address`, without a MAC address. The container ID is also the endpoint ID.
+    /// Creates the endpoint of a container with `address`, without a MAC address. The container ID
+    /// is also the endpoint ID.
     pub fn new(network: &Network, name: String, container_id: &str, address: &str) -> Self {
         Self {
             name,
@@ -212,7 +213,8 @@ fn task_entry(network: &Network, task: &Task, node: Option<&Node>) -> Option<Net
     })
 }
 
-/// Returns the task's container ID. Also used as the endpoint ID, because endpoints have no separate ID.
+/// Returns the task's container ID. Also used as the endpoint ID, because endpoints have no
+/// separate ID.
 fn container_id(task: &Task) -> &str {
     let container = task.status.as_ref().and_then(|status| status.container.as_ref());
     container.map_or("", |container| &container.container_id)
@@ -236,7 +238,8 @@ fn ipv6_with_prefix(network: &Network, address: &str) -> String {
     format!("{}/{}", ipv6_address(network, address), subnet.prefix_len())
 }
 
-/// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is none.
+/// Returns the IPv6 address that corresponds to an IPv4 address, or an empty string if there is
+/// none.
 fn ipv6_address(network: &Network, address: &str) -> String {
     match (network.ipv6_subnet(), address.parse()) {
         (Some(net), Ok(address)) => subnet::derive_ipv6(net, address).to_string(),

@@ -1,4 +1,5 @@
-//! Paths between the nodes of an overlay network: the MTU and the probe results. These are extensions of Docker's API.
+//! Paths between the nodes of an overlay network: the MTU and the probe results. These are
+//! extensions of Docker's API.
 
 use serde::{Deserialize, Serialize};
 use swarm_api::{Network, Node, TunnelState};
@@ -6,7 +7,8 @@ use swarm_api::{Network, Node, TunnelState};
 use super::members::Members;
 use crate::time::rfc3339;
 
-/// MTU of an overlay network. The calculated fields are unset until an attached node has reported its MTU.
+/// MTU of an overlay network. The calculated fields are unset until an attached node has reported
+/// its MTU.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Mtu {
@@ -107,8 +109,8 @@ fn hostname_or_id(nodes: &[Node], id: &str) -> String {
     nodes.iter().find(|node| node.id == id).map_or(id, Node::hostname).to_owned()
 }
 
-/// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a smaller MTU than their
-/// interface are not considered, because only the node has that information.
+/// Returns the container MTU derived from the underlay MTUs of the attached nodes. Routes with a
+/// smaller MTU than their interface are not considered, because only the node has that information.
 pub fn mtu(network: &Network, nodes: &[Node]) -> Mtu {
     let spec = network.spec.clone().unwrap_or_default();
     let options = &spec.driver_opts;

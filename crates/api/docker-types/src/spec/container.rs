@@ -102,7 +102,8 @@ objects! {
         write_iops: u64 as "WriteIOps" [omitempty],
     }
 
-    /// A command that runs after a container starts or before it stops. Docker services do not support these.
+    /// A command that runs after a container starts or before it stops. Docker services do not
+    /// support these.
     pub struct Hook mirrors api::Hook {
         command: Vec<String>,
         user: String [omitempty],
@@ -129,7 +130,8 @@ objects! {
         options: Vec<String> [omitempty],
     }
 
-    /// A secret that a container receives. A variable is represented by a file name such as `env://NAME`.
+    /// A secret that a container receives. A variable is represented by a file name such as
+    /// `env://NAME`.
     pub struct SecretReference {
         file: ZeroIsUnset<FileTarget>,
         secret_id: String as "SecretID",

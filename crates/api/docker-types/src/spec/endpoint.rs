@@ -25,7 +25,8 @@ objects! {
         protocol: Name<Protocol>,
         target_port: u32,
         published_port: u32 [omitempty],
-        /// `ingress`, `host`, or the extension `local`, which publishes the port only on nodes that run a task.
+        /// `ingress`, `host`, or the extension `local`, which publishes the port only on nodes that
+        /// run a task.
         publish_mode: String,
         host_ip: Extension<String> as "HostIP" [omitempty],
         proxy: Extension<String> [omitempty],

@@ -1,4 +1,5 @@
-//! Preserves the [extension fields](crate::wire::value::Extension) of a service when a client omits them in an update.
+//! Preserves the [extension fields](crate::wire::value::Extension) of a service when a client omits
+//! them in an update.
 
 use super::ServiceSpec;
 use super::container::ContainerSpec;

@@ -83,7 +83,8 @@ objects! {
         user_header: String [omitempty],
     }
 
-    /// The service that authorizes requests. The managers reject a spec that sets `ServiceID` or `Port`.
+    /// The service that authorizes requests. The managers reject a spec that sets `ServiceID` or
+    /// `Port`.
     pub struct ForwardAuth mirrors api::HttpForwardAuth {
         address: String,
         response_headers: Vec<String> [omitempty],

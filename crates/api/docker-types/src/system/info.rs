@@ -121,7 +121,8 @@ pub struct Commit {
 }
 
 objects! {
-    /// Cluster membership of a node. The optional fields are set on managers that can reach the leader.
+    /// Cluster membership of a node. The optional fields are set on managers that can reach the
+    /// leader.
     pub struct SwarmInfo {
         node_id: String as "NodeID",
         node_addr: String,

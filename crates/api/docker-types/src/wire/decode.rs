@@ -1,5 +1,5 @@
-//! Decodes request bodies as Docker does: keys are case-insensitive, null is equivalent to absent, and unknown keys are
-//! ignored. Errors contain the path of the field.
+//! Decodes request bodies as Docker does: keys are case-insensitive, null is equivalent to absent,
+//! and unknown keys are ignored. Errors contain the path of the field.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -72,7 +72,8 @@ pub fn decode<T: DeserializeOwned>(value: Value) -> Result<T> {
 struct Decoder(Value);
 
 impl Decoder {
-    /// Returns a type error. The error contains the value only if it is a number, because strings may be secret.
+    /// Returns a type error. The error contains the value only if it is a number, because strings
+    /// may be secret.
     fn mismatch(&self, expected: &str) -> DecodeError {
         let actual = match &self.0 {
             Value::Null => "null".into(),

@@ -1,4 +1,5 @@
-//! Enum values, which Docker represents by name. Names are case-insensitive, and an empty name selects the default.
+//! Enum values, which Docker represents by name. Names are case-insensitive, and an empty name
+//! selects the default.
 
 use serde::de::{Error, Unexpected};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -44,7 +45,8 @@ impl<E: Default + Into<i32> + TryFrom<i32>> Mirror for Name<E> {
     }
 }
 
-/// Returns the choice named `text`, or the first choice if `text` is empty. `path` names the field in the error.
+/// Returns the choice named `text`, or the first choice if `text` is empty. `path` names the field
+/// in the error.
 pub fn choose<T: Copy>(path: &str, text: &str, choices: &[(&str, T)]) -> Result<T> {
     find(text, choices).map_err(|error: DecodeError| error.within(path))
 }
@@ -61,7 +63,8 @@ fn find<T: Copy, E: Error>(text: &str, choices: &[(&str, T)]) -> Result<T, E> {
     Err(E::invalid_value(Unexpected::Str(text), &names.join(" or ").as_str()))
 }
 
-/// Implements [`Named`] for enums. `as function` also defines a public function that returns the name of a value.
+/// Implements [`Named`] for enums. `as function` also defines a public function that returns the
+/// name of a value.
 macro_rules! names {
     ($($type:ty $(as $function:ident)? { $($variant:ident => $name:literal),* $(,)? })*) => {$(
         impl $crate::wire::name::Named for $type {

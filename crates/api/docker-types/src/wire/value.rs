@@ -59,8 +59,9 @@ impl<T: Mirror + Default + PartialEq> Mirror for ZeroIsUnset<T> {
     }
 }
 
-/// A field that Docker does not have. Docker clients drop such fields when they update an object, so an absent field
-/// keeps its stored value, whereas an explicit zero value clears it. Responses omit zero values.
+/// A field that Docker does not have. Docker clients drop such fields when they update an object,
+/// so an absent field keeps its stored value, whereas an explicit zero value clears it. Responses
+/// omit zero values.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Extension<T>(pub Option<T>);
@@ -96,7 +97,8 @@ pub struct OrEmpty<T> {
     pub object: Option<T>,
 }
 
-/// Bytes in standard base64, as in Go's JSON encoding. The `Debug` output omits them, because they may be secret.
+/// Bytes in standard base64, as in Go's JSON encoding. The `Debug` output omits them, because they
+/// may be secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Base64(pub Vec<u8>);
 

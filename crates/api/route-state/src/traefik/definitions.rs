@@ -1,5 +1,5 @@
-//! Lookup of middleware by name. In Traefik, all services share one namespace. Here, a service that an operator has defined
-//! provides middleware only to its own stack.
+//! Lookup of middleware by name. In Traefik, all services share one namespace. Here, a service that
+//! an operator has defined provides middleware only to its own stack.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,8 @@ impl<'a> Definitions<'a> {
         definitions
     }
 
-    /// Looks up `name` in the labels of `user`, of its stack, and of the services that only admins have defined, in this order.
+    /// Looks up `name` in the labels of `user`, of its stack, and of the services that only admins
+    /// have defined, in this order.
     pub(super) fn find(&self, user: &Service, name: &Name) -> Result<&Definition<'a>, LookupError> {
         let user_stack = stack_of(user);
         let all = self.0.get(name).map(Vec::as_slice).unwrap_or_default();

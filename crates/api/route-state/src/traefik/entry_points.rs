@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::labels::{Label, Options};
 use super::merge::Ports;
 
-/// Conventional names of the entry points on ports 80 and 443, without `-` and `_`. Any other entry point may be private.
+/// Conventional names of the entry points on ports 80 and 443, without `-` and `_`. Any other entry
+/// point may be private.
 const HTTP_NAMES: [&str; 5] = ["web", "http", "insecure", "webinsecure", "webhttp"];
 const HTTPS_NAMES: [&str; 8] =
     ["websecure", "https", "secure", "websecured", "webhttps", "ssl", "webssl", "tls"];
@@ -37,7 +38,8 @@ pub struct Selection {
 #[derive(Clone, Copy)]
 pub struct Binding<'a> {
     pub ports: Ports,
-    /// Ports on which Traefik may also serve the router, depending on a configuration that is unknown.
+    /// Ports on which Traefik may also serve the router, depending on a configuration that is
+    /// unknown.
     pub possible_ports: Ports,
     /// Middleware that precedes that of the router.
     pub middlewares: &'a [String],

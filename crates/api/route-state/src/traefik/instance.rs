@@ -1,4 +1,5 @@
-//! The service that runs Traefik itself. Its static configuration decides which services are exposed, and how.
+//! The service that runs Traefik itself. Its static configuration decides which services are
+//! exposed, and how.
 
 use swarm_api::{
     ContainerSpec, EndpointSpec, HttpSettings, PortConfig, Protocol, Service, ServiceSpec,

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use swarm_api::Service;
 
-/// Labels that select how Traefik reaches a task, or which Traefik instance does. The ingress network replaces them.
+/// Labels that select how Traefik reaches a task, or which Traefik instance does. The ingress
+/// network replaces them.
 const OBSOLETE_KEYS: [&str; 5] =
     ["constraint-label", "docker.lbswarm", "docker.network", "swarm.lbswarm", "swarm.network"];
 
@@ -49,8 +50,8 @@ pub struct Label<'a> {
     pub value: &'a str,
 }
 
-/// The labels of one router, service or middleware, by the lowercase rest of their key. Reading an option removes it, so
-/// that the unsupported ones remain.
+/// The labels of one router, service or middleware, by the lowercase rest of their key. Reading an
+/// option removes it, so that the unsupported ones remain.
 #[derive(Clone, Default)]
 pub struct Options<'a>(BTreeMap<String, Label<'a>>);
 
@@ -66,8 +67,8 @@ pub struct Labels<'a> {
 }
 
 impl Name {
-    /// Parses a reference such as `auth@swarm`. Any other provider remains in the name, so that labels can define `auth@file`
-    /// without being confused with `auth`.
+    /// Parses a reference such as `auth@swarm`. Any other provider remains in the name, so that
+    /// labels can define `auth@file` without being confused with `auth`.
     pub fn from_reference(protocol: Protocol, reference: &str) -> Self {
         let reference = reference.to_ascii_lowercase();
         let name = reference.strip_suffix("@swarm").or_else(|| reference.strip_suffix("@docker"));
@@ -148,7 +149,8 @@ impl<'a> Options<'a> {
         Some((option.split('.').next()?.to_owned(), label.key))
     }
 
-    /// Removes and returns the options below `prefix`. The option `prefix` itself becomes the empty option.
+    /// Removes and returns the options below `prefix`. The option `prefix` itself becomes the empty
+    /// option.
     pub fn take_group(&mut self, prefix: &str) -> Self {
         let mut group = BTreeMap::new();
         self.0.retain(|option, label| {
@@ -223,7 +225,8 @@ impl<'a> Options<'a> {
         self.0.values().map(|label| unsupported(label.key).to_string())
     }
 
-    /// Fails if an option remains. For groups in which ignoring an option could allow more requests.
+    /// Fails if an option remains. For groups in which ignoring an option could allow more
+    /// requests.
     pub fn expect_empty(&self) -> Result<(), LabelError> {
         match self.0.values().next() {
             Some(label) => Err(unsupported(label.key)),

@@ -1,4 +1,5 @@
-//! Combination of the routers of a service into routes that do not conflict and keep Traefik's precedence.
+//! Combination of the routers of a service into routes that do not conflict and keep Traefik's
+//! precedence.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,7 +41,8 @@ impl Ports {
 pub struct Candidate {
     pub route: HttpRoute,
     pub ports: Ports,
-    /// Whether the hosts of a disabled route are unknown. It then applies to the hosts of the other routes.
+    /// Whether the hosts of a disabled route are unknown. It then applies to the hosts of the other
+    /// routes.
     pub is_unbound: bool,
     /// Whether the route is disabled, but only stands for the redirect from HTTP to HTTPS.
     pub is_placeholder: bool,
@@ -63,8 +65,9 @@ pub fn merge(
     Ok(routes)
 }
 
-/// Copies each route with a wildcard or without a host to the hosts on which it outranks another route. Traefik compares
-/// the priorities of all routers, but the proxy prefers the more specific host.
+/// Copies each route with a wildcard or without a host to the hosts on which it outranks another
+/// route. Traefik compares the priorities of all routers, but the proxy prefers the more specific
+/// host.
 fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, MergeError> {
     let mut lowest_priorities: BTreeMap<String, i32> = BTreeMap::new();
     for Candidate { route, .. } in candidates.iter().filter(|candidate| !candidate.is_unbound) {
@@ -92,7 +95,8 @@ fn bind_hosts(mut candidates: Vec<Candidate>) -> Result<Vec<Candidate>, MergeErr
     Ok(candidates)
 }
 
-/// Gives each match on each port to the route that Traefik would select. Among equals, a restriction wins.
+/// Gives each match on each port to the route that Traefik would select. Among equals, a
+/// restriction wins.
 fn remove_shadowed(
     mut candidates: Vec<Candidate>,
     warnings: &mut BTreeSet<String>,
@@ -126,8 +130,8 @@ fn remove_shadowed(
 fn with_scheme(candidate: &Candidate, all: &[Candidate]) -> HttpRoute {
     let mut route = candidate.route.clone();
 
-    // Traefik's static configuration usually redirects HTTP to HTTPS. Assume so unless a router serves the host over HTTP,
-    // and always if the request would otherwise bypass a restriction.
+    // Traefik's static configuration usually redirects HTTP to HTTPS. Assume so unless a router
+    // serves the host over HTTP, and always if the request would otherwise bypass a restriction.
     let mut http_routes = all.iter().filter(|other| other.ports.http).map(|other| &other.route);
     let is_served_over_http = if route.restricts_clients() {
         http_routes.any(|other| other.has_same_match(&route))

@@ -14,9 +14,11 @@ use super::labels::{LabelError, Name, Options, Protocol, unsupported};
 
 /// Maximum number of middleware of a router, including the members of chains. It also ends cycles.
 const MAX_STEPS: usize = 32;
-/// Maximum number of labels of these middleware. With the limit for routers, it bounds the time of a translation.
+/// Maximum number of labels of these middleware. With the limit for routers, it bounds the time of
+/// a translation.
 const MAX_LABELS: usize = 256;
-/// Unsupported kinds without which a route exposes nothing more. Every other unsupported kind disables the route.
+/// Unsupported kinds without which a route exposes nothing more. Every other unsupported kind
+/// disables the route.
 const OPTIONAL_KINDS: [&str; 7] =
     ["circuitbreaker", "contenttype", "errors", "grpcweb", "inflightconn", "inflightreq", "retry"];
 /// Unsupported options of ForwardAuth that do not affect its decision.
@@ -359,7 +361,8 @@ fn scheme_redirect(from: &str, to: &str, port: Option<u16>, permanent: bool) -> 
     }
 }
 
-/// Increments the numbers in the references `$1` and `${1}`, for a pattern that has gained a first group.
+/// Increments the numbers in the references `$1` and `${1}`, for a pattern that has gained a first
+/// group.
 fn shift_groups(replacement: &str) -> String {
     // `$$` is a literal dollar sign.
     let mut segments = Vec::new();

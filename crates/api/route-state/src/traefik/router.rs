@@ -272,7 +272,8 @@ impl<'a> Router<'a> {
         Ok(())
     }
 
-    /// Returns the route for one alternative of the rule, and the rest of a warning if it is not served.
+    /// Returns the route for one alternative of the rule, and the rest of a warning if it is not
+    /// served.
     fn candidate(&self, term: Term, binding: Binding<'_>) -> (Option<Candidate>, Option<String>) {
         let mut route = HttpRoute {
             host: term.host,
@@ -338,7 +339,8 @@ impl<'a> Router<'a> {
     }
 }
 
-/// Returns a route that rejects the requests of `route`, so that they do not reach a less specific one.
+/// Returns a route that rejects the requests of `route`, so that they do not reach a less specific
+/// one.
 fn disable(mut route: HttpRoute, reason: &str) -> Option<HttpRoute> {
     let mut disabled_reason = reason.replace(char::is_control, " ");
     swarm_api::sanitize::truncate_middle(&mut disabled_reason, 400);

@@ -17,7 +17,8 @@ pub struct Term {
     /// Either exact or a string prefix.
     pub path_match: PathMatch,
     pub headers: BTreeMap<String, String>,
-    /// If set, the term includes more requests than the rule, for this reason. It may then only be used to reject requests.
+    /// If set, the term includes more requests than the rule, for this reason. It may then only be
+    /// used to reject requests.
     pub widened: Option<String>,
 }
 
@@ -166,7 +167,8 @@ fn template_hosts(pattern: &str) -> Option<Vec<String>> {
     is_wildcard.then(|| vec![format!("*{suffix}")])
 }
 
-/// Converts the Traefik v3 patterns `.+`, `^.+\.example\.com$`, `^example\.com$` and `^(www\.)?example\.com$`.
+/// Converts the Traefik v3 patterns `.+`, `^.+\.example\.com$`, `^example\.com$` and
+/// `^(www\.)?example\.com$`.
 fn regex_hosts(pattern: &str) -> Option<Vec<String>> {
     let unanchored = pattern.strip_prefix('^').unwrap_or(pattern);
     if matches!(unanchored.trim_end_matches('$'), ".+" | ".*") {

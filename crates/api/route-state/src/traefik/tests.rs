@@ -9,7 +9,8 @@ mod instance;
 
 const USERS: &str = "ann:$apr1$63JlJ2NH$smE0mnB5h3tDri0zkpWXt1";
 
-/// Returns an exposed service with port 8080. `labels` has one label per line, without the prefix `traefik.http.`.
+/// Returns an exposed service with port 8080. `labels` has one label per line, without the prefix
+/// `traefik.http.`.
 fn service(stack: &str, name: &str, labels: &str) -> Service {
     let defaults = "traefik.enable=true\nservices.app.loadbalancer.server.port=8080";
     let mut annotations = Annotations { name: format!("{stack}_{name}"), ..Default::default() };
@@ -38,7 +39,8 @@ fn translate_labels(labels: &str) -> LabelRoutes {
     translate_with(labels, &[])
 }
 
-/// Returns the routes in sorted order, each as its scheme, its match, and whether it is restricted or disabled.
+/// Returns the routes in sorted order, each as its scheme, its match, and whether it is restricted
+/// or disabled.
 fn describe(result: &LabelRoutes) -> Vec<String> {
     let describe = |route: &HttpRoute| {
         let scheme = name_of(&SCHEMES, &route.scheme());

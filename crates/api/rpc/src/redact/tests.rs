@@ -7,7 +7,8 @@ use crate::schema;
 const SENSITIVE_KEYWORDS: [&str; 7] =
     ["key", "token", "password", "secret", "unlock", "data", "passphrase"];
 
-/// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public certificates and container output.
+/// Fields that match [`SENSITIVE_KEYWORDS`] but are not secret: IDs, addresses, names, public
+/// certificates and container output.
 const NON_SECRET_FIELDS: [&str; 29] = [
     "BlobChunk.data",
     "FollowSpec.credentials_secret",
@@ -44,7 +45,8 @@ const NON_SECRET_FIELDS: [&str; 29] = [
 
 const SENTINEL: &str = "hunter2-hunter2";
 
-/// Sets each field to [`SENTINEL`] and returns the field names with the `Debug` output of their messages.
+/// Sets each field to [`SENTINEL`] and returns the field names with the `Debug` output of their
+/// messages.
 macro_rules! debug_outputs {
     ($($message:ident.$field:ident),* $(,)?) => {
         [$((

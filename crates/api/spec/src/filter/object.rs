@@ -1,5 +1,5 @@
-//! The filters of the managers' list requests. A filter is compiled once per request, so matching an object costs a
-//! binary search rather than a scan of all values.
+//! The filters of the managers' list requests. A filter is compiled once per request, so matching
+//! an object costs a binary search rather than a scan of all values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use swarm_api::object::Stored;
 
 use super::has_label;
 
-/// A compiled filter. Every key must match; multiple IDs or names are alternatives, and all labels must match.
+/// A compiled filter. Every key must match; multiple IDs or names are alternatives, and all labels
+/// must match.
 #[derive(Default)]
 pub struct ObjectFilter<'a> {
     ids: Prefixes<'a>,
@@ -59,8 +60,8 @@ impl<'a> ObjectFilter<'a> {
     }
 }
 
-/// Sorted prefixes, none of which starts with another. A string can therefore match only the last prefix that sorts at
-/// or before it, which a binary search finds.
+/// Sorted prefixes, none of which starts with another. A string can therefore match only the last
+/// prefix that sorts at or before it, which a binary search finds.
 #[derive(Default)]
 struct Prefixes<'a>(Vec<&'a str>);
 

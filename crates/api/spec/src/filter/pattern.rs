@@ -1,4 +1,5 @@
-//! Pattern filters. Patterns are compiled once per request, with limits on their count, length and compiled size.
+//! Pattern filters. Patterns are compiled once per request, with limits on their count, length and
+//! compiled size.
 
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -15,13 +16,14 @@ const MAX_COMPILED_SIZE: usize = 64 << 10;
 const METACHARACTERS: [char; 14] =
     ['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
-/// The compiled values of a filter. A string matches if it equals a value, or if a value matches any part of it.
+/// The compiled values of a filter. A string matches if it equals a value, or if a value matches
+/// any part of it.
 #[derive(Debug)]
 pub struct Patterns<'a> {
     /// Values without special characters.
     literals: Vec<&'a str>,
-    /// Regular expressions with their source text. An invalid expression is `None` and, as in Docker, matches only a
-    /// string equal to its source.
+    /// Regular expressions with their source text. An invalid expression is `None` and, as in
+    /// Docker, matches only a string equal to its source.
     expressions: Vec<(&'a str, Option<Regex>)>,
 }
 
@@ -54,8 +56,8 @@ impl FilterSet {
         Ok(Patterns { literals, expressions })
     }
 
-    /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails if they
-    /// exceed the limits.
+    /// Returns the uncompiled values of `key`, for filters that use another pattern syntax. Fails
+    /// if they exceed the limits.
     pub fn checked_patterns(&self, key: &str) -> Result<&[String]> {
         check_limits(key, self.values(key))?;
         Ok(self.values(key))
@@ -74,8 +76,9 @@ fn check_limits(key: &str, patterns: &[impl AsRef<str>]) -> Result<()> {
     Ok(())
 }
 
-/// Compiles `pattern` with Unicode disabled, because case-folding a Unicode class takes milliseconds before any size
-/// limit applies. `\w` and `\d` are ASCII classes in Docker too. Returns `None` if the pattern is invalid.
+/// Compiles `pattern` with Unicode disabled, because case-folding a Unicode class takes
+/// milliseconds before any size limit applies. `\w` and `\d` are ASCII classes in Docker too.
+/// Returns `None` if the pattern is invalid.
 fn compile(key: &str, pattern: &str) -> Result<Option<Regex>> {
     if needs_unicode(pattern) {
         return Err(FilterError::UnicodePattern {

@@ -1,5 +1,5 @@
-//! Classifies cgroup options. Operators may restrict their own tasks, but may not give them priority over other tasks or
-//! let them use resources that quotas do not count.
+//! Classifies cgroup options. Operators may restrict their own tasks, but may not give them
+//! priority over other tasks or let them use resources that quotas do not count.
 
 use swarm_api::cgroup::{DEFAULT_BLKIO_WEIGHT, DEFAULT_CPU_SHARES};
 use swarm_api::{BlockDeviceLimits, CgroupOptions, TaskSpec};

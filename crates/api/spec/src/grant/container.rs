@@ -103,7 +103,8 @@ pub(super) fn grants(container: &ContainerSpec) -> Vec<Grant> {
         host_access_reasons.push("a negative OOM score".into());
     }
     host_access_reasons.extend(match container.userns() {
-        // In a private user namespace, extra capabilities and system calls affect only the container's own namespaces.
+        // In a private user namespace, extra capabilities and system calls affect only the
+        // container's own namespaces.
         Userns::Private => None,
         Userns::Default | Userns::Auto => weakened_confinement(cap_add, privileges.as_ref()),
         Userns::Host => Some("the host's user namespace".into()),
@@ -124,7 +125,8 @@ fn describe_host_access(access: &HostAccess) -> Option<String> {
     needs_grant.then(|| access.enabled_options().collect::<Vec<_>>().join(", "))
 }
 
-/// Returns the setting that weakens the confinement of a container that may run in the host's user namespace.
+/// Returns the setting that weakens the confinement of a container that may run in the host's user
+/// namespace.
 fn weakened_confinement(cap_add: &[String], privileges: Option<&Privileges>) -> Option<String> {
     for capability in cap_add {
         if !DEFAULT_CAPABILITIES.contains(&userns::normalize_capability(capability).as_str()) {
@@ -182,14 +184,15 @@ fn restricted_mount(mount: &Mount) -> Option<String> {
             Some(format!("a volume of the plugin {volume_driver} at {target}"))
         }
         Type::Volume if is_plain_or_tmpfs(volume_driver_opts) => None,
-        // File servers authenticate the node rather than the stack, so any stack could reach another stack's data.
+        // File servers authenticate the node rather than the stack, so any stack could reach
+        // another stack's data.
         Type::Volume => Some(format!("a volume with a device or network share at {target}")),
         Type::Bind => Some(format!("a bind mount at {target}")),
     }
 }
 
-/// Returns whether the options describe a plain volume or a tmpfs. Templated mount options are rejected, because they
-/// can expand to any value.
+/// Returns whether the options describe a plain volume or a tmpfs. Templated mount options are
+/// rejected, because they can expand to any value.
 fn is_plain_or_tmpfs(options: &BTreeMap<String, String>) -> bool {
     if options.is_empty() {
         return true;
@@ -229,7 +232,8 @@ fn ulimit_grant(limit: &Ulimit) -> Option<Grant> {
     }
 }
 
-/// Allows any secret and config references. The managers check that the stack owns the referenced objects.
+/// Allows any secret and config references. The managers check that the stack owns the referenced
+/// objects.
 fn allow_files(secrets: &[SecretReference], configs: &[ConfigReference]) {
     for SecretReference { secret_id: _, secret_name: _, file, env } in secrets {
         if let Some(FileTarget { name: _, uid: _, gid: _, mode: _ }) = file {}

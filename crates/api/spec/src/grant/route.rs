@@ -35,7 +35,8 @@ pub fn route_grant(route: &HttpRoute) -> Option<Grant> {
         Some(domain) if !domain.contains('.') => "a top-level domain",
         _ => return None,
     };
-    // A grant does not extend to a higher precedence, which would take requests from the routes of other stacks.
+    // A grant does not extend to a higher precedence, which would take requests from the routes of
+    // other stacks.
     Some(Grant::Setting(format!("route {}{} for {scope}", route.name(), route.match_options())))
 }
 

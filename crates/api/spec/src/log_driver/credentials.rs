@@ -36,8 +36,8 @@ pub fn redact_options(options: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Replaces `driver` with `stored` if it is the redacted form of it. Any other redacted URL is an error, so a caller
-/// cannot send stored credentials through another proxy.
+/// Replaces `driver` with `stored` if it is the redacted form of it. Any other redacted URL is an
+/// error, so a caller cannot send stored credentials through another proxy.
 pub fn restore(
     driver: &mut Option<LogDriver>,
     stored: Option<&LogDriver>,

@@ -224,7 +224,8 @@ fn syslog(options: Options<'_>) -> Result<Destination> {
 }
 
 fn fluentd(options: Options<'_>, delivery: &mut Delivery) -> Result<Destination> {
-    // The local log is the buffer, and delivery is always asynchronous and retried, so these are only validated.
+    // The local log is the buffer, and delivery is always asynchronous and retried, so these are
+    // only validated.
     options.flag("fluentd-async")?;
     options.duration("fluentd-async-reconnect-interval")?;
     options.parse("fluentd-buffer-limit", swarm_api::size::parse_ram)?;

@@ -1,5 +1,5 @@
-//! Conflicts between the routes of different services. A host belongs to one stack, and the services outside stacks count as
-//! one more stack. Routes without a host belong to no stack.
+//! Conflicts between the routes of different services. A host belongs to one stack, and the
+//! services outside stacks count as one more stack. Routes without a host belong to no stack.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -61,7 +61,8 @@ impl<'a> RouteIndex<'a> {
         effective_routes(service).iter().find_map(|route| self.find_route_conflict(service, route))
     }
 
-    /// Returns the first conflict between `route`, if `service` had it, and a route of another service.
+    /// Returns the first conflict between `route`, if `service` had it, and a route of another
+    /// service.
     pub fn find_route_conflict(
         &self,
         service: &'a Service,

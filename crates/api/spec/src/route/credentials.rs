@@ -1,5 +1,5 @@
-//! Redacts the password hashes of basic authentication for callers that are not admins, and restores them when a spec is
-//! written back.
+//! Redacts the password hashes of basic authentication for callers that are not admins, and
+//! restores them when a spec is written back.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +38,8 @@ fn is_user_label(key: &str) -> bool {
     key.starts_with("traefik.") && key.contains("auth.users") && !key.ends_with(".usersfile")
 }
 
-/// Redacts all specs and routes of a service. The current labels are redacted only if the managers translate them, because
-/// otherwise a Traefik instance may read them with a viewer's permissions.
+/// Redacts all specs and routes of a service. The current labels are redacted only if the managers
+/// translate them, because otherwise a Traefik instance may read them with a viewer's permissions.
 pub fn redact_routes(service: &mut Service) {
     if let Some(labels) = &mut service.label_routes {
         labels.routes.iter_mut().for_each(redact_route);
@@ -66,7 +66,8 @@ pub(super) fn is_redacted(line: &str) -> bool {
     line.split_once(':').is_some_and(|(_, hash)| hash == REDACTED)
 }
 
-/// Replaces the redacted hashes in `spec` with those in `stored`, the current spec of the same service.
+/// Replaces the redacted hashes in `spec` with those in `stored`, the current spec of the same
+/// service.
 pub fn restore_redacted(
     spec: &mut ServiceSpec,
     stored: Option<&ServiceSpec>,

@@ -1,8 +1,8 @@
 //! Resolves the address of forward authentication to a service and a container port.
 //!
-//! The proxy can reach every task on the ingress network, so an address must not give an operator access to another stack, and
-//! an operator must not be able to take over the name that another stack uses. [`Service::dns_scope`] marks the services that
-//! an operator has defined.
+//! The proxy can reach every task on the ingress network, so an address must not give an operator
+//! access to another stack, and an operator must not be able to take over the name that another
+//! stack uses. [`Service::dns_scope`] marks the services that an operator has defined.
 
 use std::collections::HashMap;
 
@@ -174,8 +174,9 @@ impl<'a> AuthResolver<'a> {
         resolver
     }
 
-    /// Returns the target of `url` in a route of `service`. The host of the URL is looked up among the services of the same
-    /// stack, the services of other stacks, and the hosts of routes, in this order.
+    /// Returns the target of `url` in a route of `service`. The host of the URL is looked up among
+    /// the services of the same stack, the services of other stacks, and the hosts of routes, in
+    /// this order.
     pub fn resolve(&self, service: &Service, url: &str) -> Result<AuthTarget<'a>, AuthError> {
         let address = Address::parse(url).ok_or(AuthError::Syntax)?;
         let target = match self.find_service(service, &address.host)? {
@@ -233,7 +234,8 @@ impl<'a> AuthResolver<'a> {
             .find_map(|host| self.best_route(&host, address))
             .ok_or_else(|| AuthError::NotFound(address.host.clone()))?;
 
-        // An operator can claim any unused host, including the name of a service that is about to be redeployed.
+        // An operator can claim any unused host, including the name of a service that is about to
+        // be redeployed.
         if target.service.dns_scope.is_some() && stack_of(target.service) != stack_of(user) {
             return Err(AuthError::OperatorHost(target.service.spec_name().to_owned()));
         }

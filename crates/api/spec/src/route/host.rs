@@ -24,8 +24,8 @@ enum HostError {
     NumericLastLabel,
 }
 
-/// Returns the form in which a host is stored and matched: lowercase, in Punycode, and without a trailing dot or brackets.
-/// The result is empty for `*`, which matches every host.
+/// Returns the form in which a host is stored and matched: lowercase, in Punycode, and without a
+/// trailing dot or brackets. The result is empty for `*`, which matches every host.
 pub fn canonical_host(text: &str) -> Result<String, RouteError> {
     let invalid = |reason: HostError| RouteError::invalid("host", text, reason);
     if matches!(text, "" | "*") {
@@ -78,7 +78,8 @@ fn is_label(label: &str) -> bool {
     (1..=MAX_LABEL_LEN).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
 }
 
-/// Returns whether the canonical `pattern` matches `host`, or all of its names if `host` is a wildcard itself.
+/// Returns whether the canonical `pattern` matches `host`, or all of its names if `host` is a
+/// wildcard itself.
 pub fn host_matches(pattern: &str, host: &str) -> bool {
     match pattern.strip_prefix('*') {
         Some(suffix) => host.len() > suffix.len() && host.ends_with(suffix),

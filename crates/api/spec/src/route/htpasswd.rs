@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 
 /// Maximum number of users of one route.
 pub const MAX_USERS: usize = 1000;
-/// Accepted bcrypt costs. Any client can trigger a verification, which takes about a second at the upper limit.
+/// Accepted bcrypt costs. Any client can trigger a verification, which takes about a second at the
+/// upper limit.
 pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
 const MAX_NAME_BYTES: usize = 255;
 
@@ -104,7 +105,8 @@ fn algorithm(hash: &str) -> Option<Algorithm> {
     }
 }
 
-/// Returns whether `text` uses the Base64 alphabet that consists of letters, digits, the slash and `symbol`.
+/// Returns whether `text` uses the Base64 alphabet that consists of letters, digits, the slash and
+/// `symbol`.
 fn is_encoded(text: &str, length: RangeInclusive<usize>, symbol: u8) -> bool {
     length.contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'/' || byte == symbol)

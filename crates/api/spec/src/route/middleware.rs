@@ -26,13 +26,15 @@ const MAX_NAME_BYTES: usize = 128;
 const MAX_VALUE_BYTES: usize = 8 << 10;
 /// Applies to patterns, URLs, paths and realms.
 const MAX_TEXT_BYTES: usize = 1024;
-/// Applies to a compiled pattern and to its cache. It also bounds the matching time per byte of the URL.
+/// Applies to a compiled pattern and to its cache. It also bounds the matching time per byte of the
+/// URL.
 const MAX_REGEX_BYTES: usize = 64 << 10;
 /// Number of valid patterns that each thread remembers.
 const MAX_CACHED_PATTERNS: usize = 256;
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Headers that control the connection or the framing of a message. Changing them would allow request smuggling.
+/// Headers that control the connection or the framing of a message. Changing them would allow
+/// request smuggling.
 const PROTECTED_HEADERS: [&str; 10] = [
     "connection",
     "content-encoding",
@@ -270,7 +272,8 @@ fn check_redirect(redirect: &HttpRedirect) -> Result<()> {
     Ok(())
 }
 
-/// Caches the result, because the pattern of one Traefik label is validated for every route that uses it, in any service.
+/// Caches the result, because the pattern of one Traefik label is validated for every route that
+/// uses it, in any service.
 fn check_pattern(pattern: &str) -> Result<()> {
     thread_local! {
         static VALID: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };

@@ -1,4 +1,5 @@
-//! Parser of the short syntax (`shop.example.com/api:8080`) and the long syntax (`host=shop.example.com,port=8080`).
+//! Parser of the short syntax (`shop.example.com/api:8080`) and the long syntax
+//! (`host=shop.example.com,port=8080`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,8 @@ const DEPENDENT_KEYS: [(&str, &str); 2] =
 const FIELD_SYNTAX: &str = "expected KEY=VALUE; repeat the key for several values, or enclose \
     a field that contains a comma in double quotes";
 
-/// Parses a `--route` value: comma-separated `key=value` fields, of which the first may be in the short syntax instead.
+/// Parses a `--route` value: comma-separated `key=value` fields, of which the first may be in the
+/// short syntax instead.
 pub fn parse(text: &str) -> Result<HttpRoute, RouteError> {
     let mut route = parse_fields(text)?;
     canonicalize(&mut route)?;
@@ -42,8 +44,8 @@ pub fn parse_short(text: &str) -> Result<HttpRoute, RouteError> {
     Ok(route)
 }
 
-/// Parses a value that selects existing routes, and returns their predicate. The host and path must be equal. The other
-/// properties are compared only if the value sets them.
+/// Parses a value that selects existing routes, and returns their predicate. The host and path must
+/// be equal. The other properties are compared only if the value sets them.
 pub fn parse_selector(text: &str) -> Result<impl Fn(&HttpRoute) -> bool + use<>, RouteError> {
     let mut wanted = parse_fields(text)?;
     wanted.host = canonical_host(&wanted.host)?;
@@ -92,7 +94,8 @@ pub fn parse_rate(text: &str) -> Result<(u32, prost_types::Duration), RouteError
     Ok((requests, time::to_proto(period)))
 }
 
-/// Parses the name of a sticky cookie. A boolean is rejected, because `false` would enable the cookie.
+/// Parses the name of a sticky cookie. A boolean is rejected, because `false` would enable the
+/// cookie.
 pub fn parse_cookie_name(text: &str) -> Result<String, RouteError> {
     if is_boolean(text) {
         let reason = "expected the name of the cookie, such as backend, not a boolean";

@@ -1,11 +1,13 @@
-//! Paths of routes. They are stored in the form to which the proxy normalizes the paths of requests.
+//! Paths of routes. They are stored in the form to which the proxy normalizes the paths of
+//! requests.
 
 use swarm_api::PathMatch;
 
 use super::RouteError;
 
 const MAX_PATH_LEN: usize = 1024;
-/// Characters other than letters and digits that never need percent-encoding (RFC 3986, section 2.3).
+/// Characters other than letters and digits that never need percent-encoding (RFC 3986, section
+/// 2.3).
 const UNRESERVED: &[u8] = b"-._~";
 /// Other characters that a path may contain literally.
 const DELIMITERS: &[u8] = b"/!$&'()*+,;=:@";

@@ -77,7 +77,8 @@ pub(super) fn invalid_port(text: &str) -> RouteError {
     RouteError::invalid("port", text, "expected a container port from 1 to 65535")
 }
 
-/// Like [`canonicalize`] for the routes of a service, which must also be within the limits and must not conflict.
+/// Like [`canonicalize`] for the routes of a service, which must also be within the limits and must
+/// not conflict.
 pub fn canonicalize_all(routes: &mut [HttpRoute]) -> Result<(), RouteError> {
     if routes.len() > MAX_ROUTES_PER_SERVICE {
         return Err(RouteError::TooManyRoutes(routes.len()));

@@ -1,5 +1,5 @@
-//! Named volumes in service specs. A claim is a mount of a volume with local data whose name does not depend on the node or
-//! the task ID, so that the managers can compute it.
+//! Named volumes in service specs. A claim is a mount of a volume with local data whose name does
+//! not depend on the node or the task ID, so that the managers can compute it.
 
 use swarm_api::service_spec::Mode;
 use swarm_api::{Mount, Service, TaskSpec};
@@ -14,8 +14,8 @@ pub struct Claim<'a> {
     /// Volume name, with templates expanded.
     pub name: String,
     pub mount: &'a Mount,
-    /// Whether no other slot of the service writes to the volume at the same time: the service has one replica, the name
-    /// is per slot, or the volume is marked `onewriter`.
+    /// Whether no other slot of the service writes to the volume at the same time: the service has
+    /// one replica, the name is per slot, or the volume is marked `onewriter`.
     pub is_exclusive: bool,
 }
 
@@ -32,7 +32,8 @@ pub fn named_mounts(spec: &TaskSpec) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.r#type() == mount::Type::Volume && !mount.source.is_empty())
 }
 
-/// Returns the claims of a task of `service` that has `spec` and runs in `slot`. Global services have none.
+/// Returns the claims of a task of `service` that has `spec` and runs in `slot`. Global services
+/// have none.
 pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim<'a>> {
     if service.is_global() {
         return Vec::new();
@@ -50,7 +51,8 @@ pub fn claims<'a>(service: &Service, spec: &'a TaskSpec, slot: u64) -> Vec<Claim
     claims
 }
 
-/// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an invalid template.
+/// Returns the volume name for a slot, or `None` if it depends on the node or the task ID or is an
+/// invalid template.
 pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String> {
     if !is_template(mount) {
         return Some(mount.source.clone());
@@ -62,7 +64,8 @@ pub fn volume_name(service: &Service, mount: &Mount, slot: u64) -> Option<String
     (first == second).then_some(first)
 }
 
-/// Returns a mount through which the service can use the volume `name`, in any slot and on any node.
+/// Returns a mount through which the service can use the volume `name`, in any slot and on any
+/// node.
 pub fn find_mount<'a>(service: &'a Service, name: &str) -> Option<&'a Mount> {
     named_mounts(service.task_spec()?).find(|mount| can_expand_to(service, mount, name))
 }
@@ -101,7 +104,8 @@ fn matches(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// Expands the mount's source, with `unknown` for the values that the spec and the slot do not determine.
+/// Expands the mount's source, with `unknown` for the values that the spec and the slot do not
+/// determine.
 fn expand(service: &Service, mount: &Mount, slot: u64, unknown: &str) -> Option<String> {
     let annotations = service.spec.as_ref()?.annotations.as_ref()?;
     let task_slot = if service.is_global() { unknown.to_owned() } else { slot.to_string() };

@@ -1,5 +1,6 @@
-//! Volume labels that configure the behavior on node loss and backups. Labels, unlike additional spec fields, are
-//! preserved when a Docker client updates the service. Compose's `x-on-node-loss` and `x-backup` are converted to them.
+//! Volume labels that configure the behavior on node loss and backups. Labels, unlike additional
+//! spec fields, are preserved when a Docker client updates the service. Compose's `x-on-node-loss`
+//! and `x-backup` are converted to them.
 
 use std::collections::BTreeMap;
 
@@ -108,7 +109,8 @@ pub fn backup(labels: &BTreeMap<String, String>) -> Result<Option<BackupPolicy>,
     }))
 }
 
-/// Parses a retention policy: a number of backups, or counts separated by spaces or commas, such as `daily=7 weekly=4`.
+/// Parses a retention policy: a number of backups, or counts separated by spaces or commas, such as
+/// `daily=7 weekly=4`.
 pub fn parse_retention(text: &str) -> Result<BackupRetention, PolicyError> {
     let invalid = || PolicyError::Retention(text.to_owned());
     let mut retention = BackupRetention::default();

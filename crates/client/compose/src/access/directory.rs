@@ -1,7 +1,8 @@
 //! Access that is confined to one directory, such as the checkout of an untrusted repository.
 //!
-//! Paths are resolved one component at a time on file descriptors, and the kernel never follows a symbolic link or `..`.
-//! `RESOLVE_BENEATH` would not be sufficient, because it follows links into `.git`.
+//! Paths are resolved one component at a time on file descriptors, and the kernel never follows a
+//! symbolic link or `..`. `RESOLVE_BENEATH` would not be sufficient, because it follows links into
+//! `.git`.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -14,10 +15,12 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 
 use super::{FileAccess, directory_error, not_regular_error, read_limited};
 
-/// Maximum number of components resolved for one path, including those of link targets. Also bounds the open descriptors.
+/// Maximum number of components resolved for one path, including those of link targets. Also bounds
+/// the open descriptors.
 const MAX_COMPONENTS: usize = 256;
 
-/// The files beneath a directory, except `.git`. Paths are relative to the directory and cannot leave it.
+/// The files beneath a directory, except `.git`. Paths are relative to the directory and cannot
+/// leave it.
 #[derive(Debug)]
 pub struct ConfinedDirectory {
     fd: OwnedFd,
@@ -62,7 +65,8 @@ impl ConfinedDirectory {
         Err(too_deep_error())
     }
 
-    /// Appends the component `name` to `resolved`. If it is a symbolic link, returns its target instead.
+    /// Appends the component `name` to `resolved`. If it is a symbolic link, returns its target
+    /// instead.
     fn enter(&self, resolved: &mut Resolved, name: OsString) -> io::Result<Option<PathBuf>> {
         if name == "." {
             return Ok(None);
@@ -120,7 +124,8 @@ impl FileAccess for ConfinedDirectory {
         !self.resolve(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
 
-    /// The result is beneath the directory and has no symbolic links there, as long as the directory is not modified.
+    /// The result is beneath the directory and has no symbolic links there, as long as the
+    /// directory is not modified.
     fn host_path(&self, path: &Path) -> io::Result<PathBuf> {
         let Resolved { directories, file } = self.resolve(path)?;
         let mut path = self.path.clone();

@@ -10,7 +10,8 @@ use crate::path::clean;
 
 const UNAVAILABLE: &str = "local files are not available in an isolated deployment";
 
-/// A fixed set of named files, such as those submitted to the web UI. Nothing is read from the host.
+/// A fixed set of named files, such as those submitted to the web UI. Nothing is read from the
+/// host.
 #[derive(Clone, Default)]
 pub struct MemoryFiles(BTreeMap<PathBuf, Vec<u8>>);
 

@@ -15,8 +15,9 @@ use crate::node::Entry;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// Returns the service's network attachments, or the default network if none is listed. The order determines DNS
-    /// lookup priority: after `priority`, stack networks precede external networks, and file order applies otherwise.
+    /// Returns the service's network attachments, or the default network if none is listed. The
+    /// order determines DNS lookup priority: after `priority`, stack networks precede external
+    /// networks, and file order applies otherwise.
     pub fn attachments(
         &mut self,
         entry: &Entry,
@@ -81,7 +82,8 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other attachments.
+    /// Returns the `host` or `none` network selected by `network_mode`, which replaces all other
+    /// attachments.
     fn predefined_network(&mut self, service: &View<'a>, has_no_networks: bool) -> Option<String> {
         let mode = self.report.parse_field(service, "network_mode", View::string)?;
         let reason = match mode.as_str() {
@@ -150,7 +152,8 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Returns the canonical form of a static address. An empty value, as from an unset variable, requests no address.
+/// Returns the canonical form of a static address. An empty value, as from an unset variable,
+/// requests no address.
 fn parse_address<A: FromStr + ToString>(view: &View<'_>) -> Result<String, Diagnostic>
 where
     A::Err: Display,

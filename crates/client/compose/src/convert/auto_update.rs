@@ -1,4 +1,5 @@
-//! Conversion of `x-auto-update`, which may be a key of the service or, like the other extensions, of its `deploy` section.
+//! Conversion of `x-auto-update`, which may be a key of the service or, like the other extensions,
+//! of its `deploy` section.
 
 use swarm_api::{AutoUpdate, ServiceSpec, auto_update};
 

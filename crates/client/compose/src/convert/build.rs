@@ -1,5 +1,5 @@
-//! Conversion of the `build` section. Docker Swarm ignores this section and uses the image name; the same applies here
-//! if the Dockerfile is not available at deploy time.
+//! Conversion of the `build` section. Docker Swarm ignores this section and uses the image name;
+//! the same applies here if the Dockerfile is not available at deploy time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,8 @@ use crate::view::View;
 const DEFAULT_DOCKERFILE: &str = "Dockerfile";
 
 impl<'a> Converter<'a> {
-    /// Returns the build configuration, or `None` if the service has none or its build files are unavailable.
+    /// Returns the build configuration, or `None` if the service has none or its build files are
+    /// unavailable.
     pub fn build_config(&mut self, service: &View<'a>) -> Option<StackBuild> {
         let build = service.get("build")?;
         self.report.ok_or_record(build.entries())?;
@@ -127,7 +128,8 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Returns the host paths of the build context and the Dockerfile, or `None` with a diagnostic if they are not available.
+    /// Returns the host paths of the build context and the Dockerfile, or `None` with a diagnostic
+    /// if they are not available.
     fn locate_build(
         &mut self,
         build: &View<'a>,

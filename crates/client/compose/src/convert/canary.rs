@@ -11,7 +11,8 @@ use crate::view::View;
 const KEY: &str = "x-canary";
 
 impl<'a> Converter<'a> {
-    /// Sets the canary configuration of `spec`, which must already have its mode, autoscaling rule and task template.
+    /// Sets the canary configuration of `spec`, which must already have its mode, autoscaling rule
+    /// and task template.
     pub fn apply_canary(&mut self, deploy: &View<'a>, spec: &mut ServiceSpec) {
         // Unknown extension keys are ignored, so a misplaced key would deploy without the
         // safeguard that the author expects.

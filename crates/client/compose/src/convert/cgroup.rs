@@ -1,4 +1,5 @@
-//! Conversion of the service-level keys that tune a task's cgroup: swap, CPU scheduling and block I/O.
+//! Conversion of the service-level keys that tune a task's cgroup: swap, CPU scheduling and block
+//! I/O.
 
 use swarm_api::{BlockDeviceLimits, CgroupOptions, Resources, TaskSpec, duration};
 
@@ -42,7 +43,8 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Parses a number of microseconds or a duration such as `400ms`. Returns 0 for -1, which means unlimited.
+/// Parses a number of microseconds or a duration such as `400ms`. Returns 0 for -1, which means
+/// unlimited.
 pub(super) fn parse_micros(view: &View<'_>) -> Result<u64, Diagnostic> {
     let text = view.str()?;
     if text == "-1" {

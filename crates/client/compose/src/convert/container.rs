@@ -117,7 +117,8 @@ impl<'a> Converter<'a> {
         self.report.field_or_default(service, "userns_mode", |view| view.parse_with(userns::parse))
     }
 
-    /// Parses host access settings. Docker services do not support these keys, but Compose files commonly use them.
+    /// Parses host access settings. Docker services do not support these keys, but Compose files
+    /// commonly use them.
     fn apply_host_access(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let privileged = self.report.field_or_default(service, "privileged", View::boolean);
         let mut access = HostAccess { privileged, ..HostAccess::default() };
@@ -187,8 +188,9 @@ fn insecure_settings(container: &ContainerSpec) -> Vec<&'static str> {
     names.chain(host_access).collect()
 }
 
-/// Returns the effective lists of added and dropped capabilities, sorted and normalized to uppercase with a `CAP_`
-/// prefix. `ALL` replaces all other entries in its list, and adding takes precedence over dropping.
+/// Returns the effective lists of added and dropped capabilities, sorted and normalized to
+/// uppercase with a `CAP_` prefix. `ALL` replaces all other entries in its list, and adding takes
+/// precedence over dropping.
 pub fn effective_capabilities(add: &[String], drop: &[String]) -> (Vec<String>, Vec<String>) {
     let add = normalize_capabilities(add);
     let drop = normalize_capabilities(drop).difference(&add).cloned().collect();
@@ -214,7 +216,8 @@ fn parse_image(view: &View<'_>) -> Result<String, Diagnostic> {
     view.string()
 }
 
-/// Parses `pull_policy`. Every deployment builds images and resolves tags, which satisfies the policies that ask for either.
+/// Parses `pull_policy`. Every deployment builds images and resolves tags, which satisfies the
+/// policies that ask for either.
 fn parse_pull_policy(view: &View<'_>) -> Result<PullPolicy, Diagnostic> {
     match view.str()? {
         "always" => Ok(PullPolicy::Always),
@@ -251,7 +254,8 @@ fn parse_template(view: &View<'_>) -> Result<String, Diagnostic> {
     view.string()
 }
 
-/// Parses an entrypoint. An empty list is encoded as a single empty string, which clears the image's entrypoint.
+/// Parses an entrypoint. An empty list is encoded as a single empty string, which clears the
+/// image's entrypoint.
 fn parse_entrypoint(view: &View<'_>) -> Result<Vec<String>, Diagnostic> {
     let args = view.strings()?;
     Ok(if args.is_empty() { vec![String::new()] } else { args })

@@ -63,8 +63,8 @@ impl<'a> Converter<'a> {
         keys
     }
 
-    /// Sorts services topologically, otherwise preserving their order. A cycle is broken at a dependency without a
-    /// condition, with a warning. A cycle of explicit conditions is an error.
+    /// Sorts services topologically, otherwise preserving their order. A cycle is broken at a
+    /// dependency without a condition, with a warning. A cycle of explicit conditions is an error.
     pub fn sort_by_dependencies(&mut self, mut services: Vec<StackService>) -> Vec<StackService> {
         let mut order = StartOrder::new(&services);
         while let Some(cycle) = order.next_cycle() {

@@ -1,5 +1,5 @@
-//! Conversion of `deploy` (replicas, placement and update policy) and the related service-level keys `restart`, `scale`
-//! and `platform`.
+//! Conversion of `deploy` (replicas, placement and update policy) and the related service-level
+//! keys `restart`, `scale` and `platform`.
 
 use swarm_api::{
     EndpointMode, FailureAction, GlobalJobMode, GlobalMode, Placement, PlacementPreference,
@@ -12,8 +12,9 @@ use crate::diagnostic::Diagnostic;
 use crate::view::View;
 
 impl<'a> Converter<'a> {
-    /// Returns the service mode. `default_to_job` selects `replicated-job` if no mode is specified. It is set for cron
-    /// jobs and for services listed in `depends_on` with `service_completed_successfully`.
+    /// Returns the service mode. `default_to_job` selects `replicated-job` if no mode is specified.
+    /// It is set for cron jobs and for services listed in `depends_on` with
+    /// `service_completed_successfully`.
     pub fn mode(&mut self, service: &View<'a>, deploy: &View<'a>, default_to_job: bool) -> Mode {
         let single_replica = ReplicatedMode { replicas: 1 };
         let single_run = ReplicatedJobMode { max_concurrent: 1, total_completions: 1 };

@@ -1,4 +1,5 @@
-//! Conversion of devices and GPUs: `devices`, `device_cgroup_rules`, `gpus`, `runtime` and device reservations.
+//! Conversion of devices and GPUs: `devices`, `device_cgroup_rules`, `gpus`, `runtime` and device
+//! reservations.
 
 use swarm_api::{Device, GpuRequest, HostAccess, gpu, host_access};
 
@@ -99,7 +100,8 @@ fn apply_request(item: &View<'_>, access: &mut HostAccess) -> Result<(), Diagnos
     Ok(())
 }
 
-/// Converts the `nvidia` runtime to the GPU request that has the same effect, unless the service has another request.
+/// Converts the `nvidia` runtime to the GPU request that has the same effect, unless the service
+/// has another request.
 fn apply_runtime(
     view: &View<'_>,
     env: &[String],

@@ -1,4 +1,5 @@
-//! Conversion of environment variables and container labels. Values in the Compose file override values from env files.
+//! Conversion of environment variables and container labels. Values in the Compose file override
+//! values from env files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,8 +24,8 @@ enum Format {
 }
 
 impl<'a> Converter<'a> {
-    /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`. Adds the variables of encrypted
-    /// env files to `secrets`.
+    /// Returns sorted `KEY=value` entries. A variable without a value is returned as `KEY`. Adds
+    /// the variables of encrypted env files to `secrets`.
     pub fn environment(
         &mut self,
         service: &View<'a>,
@@ -78,7 +79,8 @@ impl<'a> Converter<'a> {
             .collect()
     }
 
-    /// Returns the variables of the plain and of the encrypted env files. The last file that defines a name takes precedence.
+    /// Returns the variables of the plain and of the encrypted env files. The last file that
+    /// defines a name takes precedence.
     fn env_files(
         &mut self,
         service: &View<'a>,

@@ -1,5 +1,6 @@
-//! Conversion of the `deploy.x-…` extension keys, which have no equivalent in the Compose specification. Other tools
-//! ignore these keys, so files remain portable. The managers validate the values.
+//! Conversion of the `deploy.x-…` extension keys, which have no equivalent in the Compose
+//! specification. Other tools ignore these keys, so files remain portable. The managers validate
+//! the values.
 
 use swarm_api::{
     Autoscale, Concurrency, Schedule, ServiceSpec, docker_socket, limits, service_spec::Mode,

@@ -210,7 +210,8 @@ impl<'a> Converter<'a> {
         references
     }
 
-    /// Returns the name of the secret or config `key` in the top-level `section`. Errors are reported at `source`.
+    /// Returns the name of the secret or config `key` in the top-level `section`. Errors are
+    /// reported at `source`.
     pub fn object_name(
         &self,
         section: &str,

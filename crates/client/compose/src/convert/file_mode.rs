@@ -1,4 +1,5 @@
-//! File mode parsing. `0440` is octal whether quoted or not, `288` is decimal, and `"440"` is octal.
+//! File mode parsing. `0440` is octal whether quoted or not, `288` is decimal, and `"440"` is
+//! octal.
 
 use crate::diagnostic::{Diagnostic, Report};
 use crate::node::Value;

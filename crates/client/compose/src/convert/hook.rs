@@ -36,7 +36,8 @@ impl<'a> Converter<'a> {
         Some(hook)
     }
 
-    /// Returns sorted `KEY=value` entries. A variable without a value is taken from the caller's environment, if it is set.
+    /// Returns sorted `KEY=value` entries. A variable without a value is taken from the caller's
+    /// environment, if it is set.
     fn hook_environment(&mut self, item: &View<'a>) -> Vec<String> {
         let mut variables = Vec::new();
         for (entry, view) in self.report.map_entries(item, "environment") {

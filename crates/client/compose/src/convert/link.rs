@@ -1,5 +1,5 @@
-//! Conversion of the keys with which one service uses another: `links`, `volumes_from` and joined namespaces. As in
-//! Compose, each of them also orders the start of the two services.
+//! Conversion of the keys with which one service uses another: `links`, `volumes_from` and joined
+//! namespaces. As in Compose, each of them also orders the start of the two services.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,8 @@ impl<'a> Converter<'a> {
         Ok((self.referenced_service(item, service)?, alias))
     }
 
-    /// Parses `SERVICE[:MODE]` or `container:NAME[:MODE]` into the service's key and whether the mounts are read-only.
+    /// Parses `SERVICE[:MODE]` or `container:NAME[:MODE]` into the service's key and whether the
+    /// mounts are read-only.
     fn parse_volumes_from(&self, item: &View<'a>) -> Result<(&'a str, bool), Diagnostic> {
         let text = item.str()?;
         let read_only = text.strip_suffix(":ro");

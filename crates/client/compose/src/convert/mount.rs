@@ -69,7 +69,8 @@ impl<'a> Converter<'a> {
         mounts
     }
 
-    /// Warns once per stack about a Docker socket mount, unless the service sets an explicit access level.
+    /// Warns once per stack about a Docker socket mount, unless the service sets an explicit access
+    /// level.
     fn warn_docker_socket(&mut self, service: &View<'a>, item: &View<'a>) {
         let has_access_level =
             service.get("deploy").is_some_and(|deploy| deploy.get(DOCKER_SOCKET_KEY).is_some());

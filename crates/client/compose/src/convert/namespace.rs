@@ -1,4 +1,5 @@
-//! Conversion of namespace modes: `pid`, `ipc`, `uts`, `cgroup` and the forms of `network_mode` that name a service.
+//! Conversion of namespace modes: `pid`, `ipc`, `uts`, `cgroup` and the forms of `network_mode`
+//! that name a service.
 
 use swarm_api::{ContainerSpec, HostAccess, IpcMode};
 
@@ -36,7 +37,8 @@ impl<'a> Converter<'a> {
     /// Sets the namespace modes of `container`.
     pub fn apply_namespaces(&mut self, service: &View<'a>, container: &mut ContainerSpec) {
         let pid = self.namespace_mode(service, "pid", &[]);
-        // A namespace is made shareable only if another service joins it, because that rules out a user namespace.
+        // A namespace is made shareable only if another service joins it, because that rules out a
+        // user namespace.
         let ipc_modes = [("shareable", Mode::Private), ("none", Mode::None)];
         let ipc = self.namespace_mode(service, "ipc", &ipc_modes);
         let network_service = self.joined_network(service).unwrap_or_default();
@@ -123,7 +125,8 @@ impl<'a> Converter<'a> {
         Some(service_name(self.stack, key))
     }
 
-    /// Returns the key of the service that `service:KEY`, `container:CONTAINER_NAME` or a bare key refers to.
+    /// Returns the key of the service that `service:KEY`, `container:CONTAINER_NAME` or a bare key
+    /// refers to.
     pub fn referenced_service(&self, view: &View<'a>, text: &str) -> Result<&'a str, Diagnostic> {
         let Some(container) = text.strip_prefix("container:") else {
             let key = text.strip_prefix("service:").unwrap_or(text);
@@ -143,7 +146,8 @@ impl<'a> Converter<'a> {
     }
 }
 
-/// Returns whether the service uses the network namespace of another service. `networks` takes precedence.
+/// Returns whether the service uses the network namespace of another service. `networks` takes
+/// precedence.
 pub(super) fn joins_network(service: &View<'_>) -> bool {
     let names_service =
         service.get("network_mode").is_some_and(|view| view.str().is_ok_and(is_service_reference));

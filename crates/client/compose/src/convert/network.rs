@@ -139,7 +139,8 @@ impl<'a> Converter<'a> {
         StackNetwork { key: DEFAULT_NETWORK.into(), name, external: false, spec }
     }
 
-    /// Validates the `volumes` section. Each volume is created later by the node that first mounts it.
+    /// Validates the `volumes` section. Each volume is created later by the node that first mounts
+    /// it.
     pub fn check_volumes(&mut self) {
         for (entry, view) in self.report.map_entries(&self.root.clone(), "volumes") {
             let creation_only_keys = ["driver", "driver_opts", "labels"];

@@ -18,7 +18,8 @@ pub struct PublishedPort {
 }
 
 impl<'a> Converter<'a> {
-    /// Returns the service's ports, sorted so that the spec does not depend on their order in the file.
+    /// Returns the service's ports, sorted so that the spec does not depend on their order in the
+    /// file.
     pub fn ports(&mut self, service: &View<'a>) -> Vec<PortConfig> {
         let mut ports = Vec::new();
         for item in self.report.list_items(service, "ports") {

@@ -1,4 +1,5 @@
-//! Conversion of `x-http`: a route in the syntax of `--route`, or a list of routes in that syntax or as maps.
+//! Conversion of `x-http`: a route in the syntax of `--route`, or a list of routes in that syntax
+//! or as maps.
 
 use swarm_api::route::{ISSUERS, PATH_MATCHES, PROTOCOLS, SCHEMES};
 use swarm_api::{
@@ -17,7 +18,8 @@ const KEY: &str = "x-http";
 type Parsed<T> = Result<T, Diagnostic>;
 
 impl<'a> Converter<'a> {
-    /// Sets the routes of `spec` and the update order that they imply. All other fields must already be set.
+    /// Sets the routes of `spec` and the update order that they imply. All other fields must
+    /// already be set.
     pub fn apply_routes(&mut self, service: &View<'a>, deploy: &View<'a>, spec: &mut ServiceSpec) {
         let view = match (service.get(KEY), deploy.get(KEY)) {
             (None, None) => return,

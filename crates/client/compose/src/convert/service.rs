@@ -43,7 +43,8 @@ impl<'a> Converter<'a> {
         services
     }
 
-    /// Records the errors in the modes and extension keys of all services. Conflicts with the task template are not detected.
+    /// Records the errors in the modes and extension keys of all services. Conflicts with the task
+    /// template are not detected.
     pub fn check_service_extensions(&mut self) {
         self.must_complete_services = self.find_must_complete_services();
         for (entry, view) in self.report.map_entries(&self.root.clone(), "services") {
@@ -56,7 +57,8 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Returns the mode of a service, which defaults to a job if it has a schedule or another service waits for its completion.
+    /// Returns the mode of a service, which defaults to a job if it has a schedule or another
+    /// service waits for its completion.
     fn service_mode(&mut self, entry: &Entry, view: &View<'a>, deploy: &View<'a>) -> Mode {
         let default_to_job =
             deploy.get("x-schedule").is_some() || self.must_complete_services.contains(&entry.key);

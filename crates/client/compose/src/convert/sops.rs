@@ -21,7 +21,8 @@ const MAX_BASE_NAME_LEN: usize = 56;
 pub type EnvFileSecret = (StackSecret, Position);
 
 impl<'a> Converter<'a> {
-    /// Returns how to decrypt `data`, the data of the secret at `view`. `None` if it is stored as is.
+    /// Returns how to decrypt `data`, the data of the secret at `view`. `None` if it is stored as
+    /// is.
     pub fn sops_source(&mut self, view: &View<'a>, data: &[u8]) -> Option<SopsSource> {
         let explicit = self.report.parse_field(view, "x-sops", View::boolean);
         let extract = self.report.parse_field(view, "x-sops-extract", View::string);
@@ -40,8 +41,9 @@ impl<'a> Converter<'a> {
         Some(SopsSource { file_name, extract: extract.unwrap_or_default() })
     }
 
-    /// If the `env_file` entry `item` is encrypted, declares a secret for it and returns a reference for each variable. SOPS
-    /// does not encrypt the names. `index` is the position of the entry in the service's list.
+    /// If the `env_file` entry `item` is encrypted, declares a secret for it and returns a
+    /// reference for each variable. SOPS does not encrypt the names. `index` is the position of the
+    /// entry in the service's list.
     pub fn encrypted_env_file(
         &mut self,
         service: &View<'a>,

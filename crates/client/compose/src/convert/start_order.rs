@@ -36,7 +36,8 @@ impl StartOrder {
         Self { dependencies, dependents, ready, sorted: Vec::new() }
     }
 
-    /// Sorts as many services as possible, lowest index first. Returns the edges of a cycle among the rest, if any.
+    /// Sorts as many services as possible, lowest index first. Returns the edges of a cycle among
+    /// the rest, if any.
     pub fn next_cycle(&mut self) -> Option<Vec<Edge>> {
         while let Some(to) = self.ready.pop_first() {
             self.sorted.push(to);

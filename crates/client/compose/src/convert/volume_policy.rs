@@ -1,5 +1,6 @@
-//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of [`swarm_spec::volume::policy`]. The managers
-//! validate the backup target, the cron expressions and the time zone.
+//! Conversion of `x-on-node-loss` and `x-backup` to the volume labels of
+//! [`swarm_spec::volume::policy`]. The managers validate the backup target, the cron expressions
+//! and the time zone.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +51,8 @@ impl<'a> Converter<'a> {
         self.report.parse_field(view, NODE_LOSS_KEY, |value| value.choice(&choices))
     }
 
-    /// Adds the policy labels of the volume `key` to a mount. `default_node_loss` is the setting of the service.
+    /// Adds the policy labels of the volume `key` to a mount. `default_node_loss` is the setting of
+    /// the service.
     pub fn apply_volume_policy(
         &mut self,
         key: &str,
@@ -169,7 +171,8 @@ fn parse_keep(view: &View<'_>) -> Result<String, Diagnostic> {
         Value::Map(_) => {
             let mut terms = Vec::new();
             for (entry, count) in view.entries()? {
-                // The schema check has already rejected an unknown key, so only its count is validated here.
+                // The schema check has already rejected an unknown key, so only its count is
+                // validated here.
                 let is_unknown = !entry.key.starts_with("x-")
                     && policy::parse_retention(&format!("{}=1", entry.key)).is_err();
                 let key: &str = if is_unknown { "last" } else { &entry.key };

@@ -1,4 +1,5 @@
-//! `extends`: merges a service over a copy of another service, from the same document or from another file.
+//! `extends`: merges a service over a copy of another service, from the same document or from
+//! another file.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

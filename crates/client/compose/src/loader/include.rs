@@ -1,4 +1,5 @@
-//! `include`: loads other projects, each with its own directory and variables, and imports their objects.
+//! `include`: loads other projects, each with its own directory and variables, and imports their
+//! objects.
 
 use std::path::{Path, PathBuf};
 
@@ -81,7 +82,8 @@ impl Loader<'_> {
         self.read_referenced(&file, reference)
     }
 
-    /// Returns the variables of the project in `dir`, or `None` if it has no env file. Those of `outer` take precedence.
+    /// Returns the variables of the project in `dir`, or `None` if it has no env file. Those of
+    /// `outer` take precedence.
     fn included_env(
         &mut self,
         item: &View<'_>,
@@ -117,7 +119,8 @@ impl Loader<'_> {
         Ok(env)
     }
 
-    /// Resolves the variables that `project` references by name, because `env` does not apply to the including project.
+    /// Resolves the variables that `project` references by name, because `env` does not apply to
+    /// the including project.
     fn bind_variables(
         &mut self,
         project: &mut Node,
@@ -150,7 +153,8 @@ fn one_or_many(view: Option<View<'_>>) -> Vec<View<'_>> {
     view.items().unwrap_or_else(|_| vec![view])
 }
 
-/// Adds `objects` to a section of `document`. An object that `document` already has overrides the imported one.
+/// Adds `objects` to a section of `document`. An object that `document` already has overrides the
+/// imported one.
 fn import(document: &mut Node, section: &str, mut objects: Node) -> Result<(), Diagnostic> {
     View::new(&objects, section).entries()?;
     if let Some(mut own) = document.remove(section) {

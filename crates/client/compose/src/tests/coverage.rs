@@ -1,4 +1,5 @@
-//! Verifies the conversion against the schema: every supported key must have an effect and must be validated.
+//! Verifies the conversion against the schema: every supported key must have an effect and must be
+//! validated.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ const LOADER_KEYS: [&str; 4] = ["name", "include", "services.*.extends", "servic
 /// Location of an entry, as a sequence of map and list indices.
 type IndexPath = Vec<usize>;
 
-/// Collects the schema pattern and index path of every map entry below `node` that the schema describes.
+/// Collects the schema pattern and index path of every map entry below `node` that the schema
+/// describes.
 fn collect_locations(
     node: &Node,
     pattern: &str,

@@ -40,7 +40,8 @@ fn isolated_source_has_no_variables() {
     assert_eq!(stack.services.remove(0).spec.container().unwrap().env, ["A", "B="]);
 }
 
-/// Returns a directory with a checkout in `repo`, whose links lead inside it, outside it and into `.git`.
+/// Returns a directory with a checkout in `repo`, whose links lead inside it, outside it and into
+/// `.git`.
 fn checkout() -> TestDir {
     let text = "services: {}\n";
     let names = ["outside", "repo/.git/config", "repo/app/data", "repo/app/Dockerfile"];

@@ -1,4 +1,5 @@
-//! Verifies the published JSON schema of the extension keys against the schema table and the conversion.
+//! Verifies the published JSON schema of the extension keys against the schema table and the
+//! conversion.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,8 @@ fn suggests_only_values_that_are_accepted() {
     }
 }
 
-/// Returns a stack that satisfies the requirements of all extensions, followed by a document that sets `pattern` to `value`.
+/// Returns a stack that satisfies the requirements of all extensions, followed by a document that
+/// sets `pattern` to `value`.
 fn document(pattern: &str, value: &Json) -> String {
     let setting = pattern.rsplit('.').fold(value.to_string(), |inner, part| match part {
         "[]" => format!("[{inner}]"),

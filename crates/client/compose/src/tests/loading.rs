@@ -1,4 +1,5 @@
-//! Tests for the sources, limits and errors of loading. `tests/e2e/compose_config.rs` compares the results with Docker Compose.
+//! Tests for the sources, limits and errors of loading. `tests/e2e/compose_config.rs` compares the
+//! results with Docker Compose.
 
 use super::*;
 

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Builds a file with a service that has the additional keys `service`, and a volume `data` that is defined on line 3.
+/// Builds a file with a service that has the additional keys `service`, and a volume `data` that is
+/// defined on line 3.
 fn file(service: &str, volume: &str) -> String {
     format!("services: {{db: {{image: i, {service}}}}}\nvolumes:\n  data: {{{volume}}}\n")
 }

@@ -1,7 +1,7 @@
 //! Detects invalid indentation, which the YAML parser only reports indirectly as a missing token.
 
-/// Returns the starting column of line `line_number` if its indentation is inconsistent with the preceding lines. Lines
-/// and columns start at 1.
+/// Returns the starting column of line `line_number` if its indentation is inconsistent with the
+/// preceding lines. Lines and columns start at 1.
 pub fn find_invalid_indent(text: &str, line_number: usize) -> Option<usize> {
     // Starting columns of the open maps and lists, outermost first.
     let mut open_columns: Vec<usize> = Vec::new();

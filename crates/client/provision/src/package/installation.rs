@@ -1,4 +1,5 @@
-//! Builds an archive from the locally installed binaries, in the layout of a release archive but without documentation.
+//! Builds an archive from the locally installed binaries, in the layout of a release archive but
+//! without documentation.
 
 use std::io::{self, BufWriter, Write};
 use std::path::Path;

@@ -4,10 +4,12 @@ use std::fmt::Write;
 
 use crate::value::Value;
 
-/// Strings that YAML 1.1 parsers read as booleans, and other plain scalars with a special meaning, in lowercase.
+/// Strings that YAML 1.1 parsers read as booleans, and other plain scalars with a special meaning,
+/// in lowercase.
 const RESERVED: [&str; 8] = ["y", "yes", "n", "no", "on", "off", "+.inf", "<<"];
 
-/// Formats a string as a plain, quoted or block scalar. `indent` is the indentation of a block scalar.
+/// Formats a string as a plain, quoted or block scalar. `indent` is the indentation of a block
+/// scalar.
 pub fn format(text: &str, indent: usize) -> String {
     if text.contains('\n') {
         let is_irregular = text.starts_with([' ', '\t', '\n'])
@@ -62,7 +64,8 @@ fn needs_escape(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}'..)
 }
 
-/// Returns whether a YAML 1.1 or 1.2 parser could read the plain scalar as a number, timestamp, boolean or null.
+/// Returns whether a YAML 1.1 or 1.2 parser could read the plain scalar as a number, timestamp,
+/// boolean or null.
 fn has_other_type(text: &str) -> bool {
     let lowercase = text.to_lowercase();
     // YAML 1.1 allows underscores between digits.

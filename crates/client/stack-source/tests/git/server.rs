@@ -1,4 +1,5 @@
-//! Git servers on the loopback interface: `git http-backend` behind a minimal HTTP server, and `sshd`.
+//! Git servers on the loopback interface: `git http-backend` behind a minimal HTTP server, and
+//! `sshd`.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -14,8 +15,8 @@ use parking_lot::Mutex;
 /// The `Authorization` header for `me:hunter2`.
 pub const AUTHORIZATION: &str = "Basic bWU6aHVudGVyMg==";
 
-/// Serves a repository. The first segment of the path selects the behavior: `public`, `private`, `legacy` (protocol version 0),
-/// `error`, or `moved-PORT`.
+/// Serves a repository. The first segment of the path selects the behavior: `public`, `private`,
+/// `legacy` (protocol version 0), `error`, or `moved-PORT`.
 pub struct HttpServer {
     pub port: u16,
     /// The `Authorization` headers that were received.
@@ -35,7 +36,8 @@ impl HttpServer {
     }
 }
 
-/// Starts an SSH server with the host key `host` in `keys`, which accepts `client`. Returns its port.
+/// Starts an SSH server with the host key `host` in `keys`, which accepts `client`. Returns its
+/// port.
 pub fn start_sshd(keys: &Path) -> u16 {
     let script = format!(
         "mount -t tmpfs tmpfs /run && mkdir /run/sshd && exec /usr/sbin/sshd -i -f /dev/null \

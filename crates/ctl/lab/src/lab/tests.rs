@@ -1,5 +1,5 @@
-//! Lab tests against the real kernel. They use a fake `swarmd` that spawns a child process, like the real daemon spawns
-//! shims, and then sleeps.
+//! Lab tests against the real kernel. They use a fake `swarmd` that spawns a child process, like
+//! the real daemon spawns shims, and then sleeps.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,8 +16,8 @@ const PORT: u16 = 7000;
 /// Connect timeout. Must tolerate a loaded machine while keeping expected failures fast.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Fake daemon, invoked as `swarmd --state-dir S … --cgroup-parent P --marker`. Like a container, its child runs in
-/// separate namespaces and, on cgroup v1, separate cgroups.
+/// Fake daemon, invoked as `swarmd --state-dir S … --cgroup-parent P --marker`. Like a container,
+/// its child runs in separate namespaces and, on cgroup v1, separate cgroups.
 const FAKE_SWARMD: &str = r#"#!/bin/sh
 unshare --net --mount sleep 1000 &
 parent=$(echo "$@" | sed -n 's/.* --cgroup-parent \([^ ]*\).*/\1/p')
@@ -98,7 +98,8 @@ impl Lab {
         self.run_in_netns(host, || TcpListener::bind((address, PORT)).unwrap()).unwrap()
     }
 
-    /// Retries until `to` is reachable. Address resolution can take a second after a link is restored.
+    /// Retries until `to` is reachable. Address resolution can take a second after a link is
+    /// restored.
     fn eventually_reaches(&self, from: &str, to: &str) -> bool {
         crate::process::wait_until(Duration::from_secs(20), || self.reaches(from, to))
     }

@@ -61,7 +61,8 @@ pub struct SetFlags {
     /// Read the TSIG secret or API token from a file, or from stdin with "-"
     #[arg(long, value_name = "FILE", conflicts_with = "hook")]
     secret_file: Option<String>,
-    /// Create the records under this name, to which the _acme-challenge names point with CNAME records
+    /// Create the records under this name, to which the _acme-challenge names point with CNAME
+    /// records
     #[arg(long, value_name = "RECORD")]
     alias: Option<String>,
     /// Wait until this server has a record, instead of the name servers of the zone

@@ -25,16 +25,19 @@ pub struct CreateFlags {
     /// Restrict an operator to a stack (repeatable; default: all stacks)
     #[arg(long, value_name = "STACK")]
     stack: Vec<String>,
-    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*; repeatable)
+    /// Allow an operator to run images from an additional repository (format: NAME or PREFIX*;
+    /// repeatable)
     #[arg(long, value_name = "PATTERN")]
     image: Vec<String>,
     /// Validity period of the certificate (e.g., 30d, 12h)
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_with_days)]
     expires: Duration,
-    /// Cluster endpoint for the client (format: tcp://HOST[:PORT]; repeatable; default: the manager addresses)
+    /// Cluster endpoint for the client (format: tcp://HOST[:PORT]; repeatable; default: the manager
+    /// addresses)
     #[arg(long, value_name = "URL")]
     endpoint: Vec<Endpoint>,
-    /// Write ca.pem, cert.pem and key.pem to a new directory instead of an archive for 'context import'
+    /// Write ca.pem, cert.pem and key.pem to a new directory instead of an archive for 'context
+    /// import'
     #[arg(short, long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Client name
@@ -91,7 +94,8 @@ impl CreateFlags {
     }
 }
 
-/// Output location for the credentials. Prepared first, so that no certificate is issued for a key that cannot be saved.
+/// Output location for the credentials. Prepared first, so that no certificate is issued for a key
+/// that cannot be saved.
 enum Destination {
     ContextArchive(PathBuf),
     CertDir(PathBuf, StagingDir),

@@ -23,7 +23,8 @@ pub struct CreateFlags {
     /// Name of the target
     #[arg(value_name = "NAME")]
     name: String,
-    /// Location: s3:HOST/BUCKET[/PREFIX], s3:http://HOST:PORT/BUCKET[/PREFIX] or an absolute directory path on the nodes
+    /// Location: s3:HOST/BUCKET[/PREFIX], s3:http://HOST:PORT/BUCKET[/PREFIX] or an absolute
+    /// directory path on the nodes
     #[arg(value_name = "URL")]
     url: String,
 }

@@ -1,5 +1,5 @@
-//! Options shared by `backup-target create` and `backup-target update`. Secrets are read from files, because other users
-//! can see the arguments of a process.
+//! Options shared by `backup-target create` and `backup-target update`. Secrets are read from
+//! files, because other users can see the arguments of a process.
 
 use anyhow::Result;
 use clap::Args;
@@ -10,8 +10,8 @@ use crate::input::{read_secret, read_utf8};
 // Settings and credentials of a target.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct TargetFlags {
-    /// Read the password that encrypts the backups from a file, or from stdin with "-". Existing backups can only be read
-    /// with their original password
+    /// Read the password that encrypts the backups from a file, or from stdin with "-". Existing
+    /// backups can only be read with their original password
     #[arg(long, value_name = "FILE")]
     password_file: Option<String>,
     /// S3 access key ID

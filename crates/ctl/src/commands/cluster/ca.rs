@@ -18,7 +18,8 @@ use progress::{ProgressPrinter, RotationProgress};
 
 /// Interval between progress checks, much shorter than a rotation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Time without progress before unavailable nodes are reported. Long enough to ignore transient outages.
+/// Time without progress before unavailable nodes are reported. Long enough to ignore transient
+/// outages.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -130,7 +131,8 @@ impl CaFlags {
     }
 }
 
-/// Reads a file and fails if it is empty. The path may be a pipe from process substitution (`<(command)`).
+/// Reads a file and fails if it is empty. The path may be a pipe from process substitution
+/// (`<(command)`).
 async fn read_pem(flag: &str, path: &str) -> Result<String> {
     let bytes = input::read(path).await.context(flag.to_owned())?;
     let text = String::from_utf8(bytes).with_context(|| format!("{flag} {path}"))?;
@@ -146,8 +148,8 @@ async fn print_root_ca(client: &Client) -> Result<()> {
     Ok(output::line(root.certificate_pem.trim_end())?)
 }
 
-/// Warns about clients that still trust a replaced root CA. These clients continue to work, but would also accept
-/// certificates forged with the old CA key.
+/// Warns about clients that still trust a replaced root CA. These clients continue to work, but
+/// would also accept certificates forged with the old CA key.
 fn warn_stale_clients(cluster: &Cluster) {
     let root_digest = cluster.root_ca.as_ref().map_or("", |root| &root.digest);
     let stale: Vec<&str> = cluster
@@ -166,7 +168,8 @@ fn warn_stale_clients(cluster: &Cluster) {
     }
 }
 
-/// Displays progress until all nodes use the new root CA. Fails if the rotation stalls on unavailable nodes.
+/// Displays progress until all nodes use the new root CA. Fails if the rotation stalls on
+/// unavailable nodes.
 async fn wait_for_rotation(client: &Client, quiet: bool) -> Result<()> {
     let mut printer = ProgressPrinter::new(quiet);
     let mut last_progress = None;

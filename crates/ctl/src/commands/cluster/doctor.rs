@@ -18,7 +18,8 @@ use crate::view::inspect::FormatFlags;
 
 /// Exit code if problems are found.
 const EXIT_UNHEALTHY: u8 = 1;
-/// Maximum number of nodes under which the same problem is printed. If more nodes report it, it is printed once.
+/// Maximum number of nodes under which the same problem is printed. If more nodes report it, it is
+/// printed once.
 const MAX_REPETITIONS: usize = 3;
 
 #[derive(Args, Debug)]
@@ -28,7 +29,8 @@ pub struct DoctorFlags {
 }
 
 impl DoctorFlags {
-    /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if any problem is found.
+    /// Asks the connected node to run the diagnostics on all nodes and prints the report. Fails if
+    /// any problem is found.
     pub async fn run(self, client: &Client) -> Result<()> {
         let format = self.format.parse()?;
         let Diagnosis { report, notes } = diagnose(client, TaskErrors::Include).await?;
@@ -50,7 +52,8 @@ impl DoctorFlags {
     }
 }
 
-/// Returns the report as text, without the errors of tasks, which can contain commands and their output.
+/// Returns the report as text, without the errors of tasks, which can contain commands and their
+/// output.
 pub async fn report_for_bundle(client: &Client) -> Result<String> {
     let Diagnosis { report, notes } = diagnose(client, TaskErrors::Redact).await?;
     let mut lines = vec![format_report(&report)];

@@ -13,10 +13,12 @@ pub struct HttpFlags {
     /// Port on which routes are served over HTTPS (default: 443)
     #[arg(long, value_name = "PORT", value_parser = value_parser!(u16).range(1..))]
     https_port: Option<u16>,
-    /// Serve routes only on the nodes that match this placement constraint (repeatable; replaces the list; "" for all nodes)
+    /// Serve routes only on the nodes that match this placement constraint (repeatable; replaces
+    /// the list; "" for all nodes)
     #[arg(long, value_name = "CONSTRAINT")]
     http_constraint: Vec<String>,
-    /// Trust the forwarding headers from this address or network (repeatable; replaces the list; "" for none)
+    /// Trust the forwarding headers from this address or network (repeatable; replaces the list; ""
+    /// for none)
     #[arg(long, value_name = "CIDR")]
     http_trusted_proxy: Vec<String>,
     /// Log every request to a route (default: false)
@@ -35,7 +37,8 @@ impl HttpFlags {
         *self != Self::default()
     }
 
-    /// Rejects invalid settings, so that `init` fails before it creates the cluster. `is_new` is set for `init`.
+    /// Rejects invalid settings, so that `init` fails before it creates the cluster. `is_new` is
+    /// set for `init`.
     pub fn validate(&self, is_new: bool) -> Result<()> {
         let mut settings = HttpSettings::default();
         self.apply_to_settings(&mut settings);

@@ -52,12 +52,14 @@ impl InfoFlags {
     }
 }
 
-/// Fetches the cluster object. Returns `None` on error, so that the remaining information is still printed.
+/// Fetches the cluster object. Returns `None` on error, so that the remaining information is still
+/// printed.
 async fn try_get_cluster(client: &Client) -> Option<Cluster> {
     call!(client, get_cluster, GetClusterRequest {}).ok()?.cluster
 }
 
-/// Fetches the Docker API's `/info`. Returns `None` on error, so that the remaining information is still printed.
+/// Fetches the Docker API's `/info`. Returns `None` on error, so that the remaining information is
+/// still printed.
 async fn engine_info(client: &Client) -> Option<Document<Info>> {
     timeout(ENGINE_TIMEOUT, Engine::new(client, None).info()).await.ok()?.ok()
 }

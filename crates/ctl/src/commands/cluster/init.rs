@@ -46,7 +46,8 @@ pub struct InitFlags {
     /// Availability of the node
     #[arg(long, value_enum, default_value = "active")]
     availability: Availability,
-    /// Force a new single-manager cluster from the current state, after the other managers are permanently lost
+    /// Force a new single-manager cluster from the current state, after the other managers are
+    /// permanently lost
     #[arg(long)]
     force_new_cluster: bool,
     #[command(flatten)]

@@ -31,7 +31,8 @@ pub struct JoinFlags {
         required_unless_present = "token_file"
     )]
     token: Option<String>,
-    /// Read the token from a file ('-' for STDIN), keeping it out of process lists and shell history
+    /// Read the token from a file ('-' for STDIN), keeping it out of process lists and shell
+    /// history
     #[arg(long, value_name = "PATH|-")]
     token_file: Option<String>,
     /// Address to listen on (format: IP[:PORT]; default: 0.0.0.0:2377)
@@ -103,8 +104,9 @@ impl JoinFlags {
     }
 }
 
-/// Re-executes the process with the token moved from the arguments to the environment, because any local user can read
-/// process arguments while the join is pending. Returns normally if there is no `--token` argument or `exec` fails.
+/// Re-executes the process with the token moved from the arguments to the environment, because any
+/// local user can read process arguments while the join is pending. Returns normally if there is no
+/// `--token` argument or `exec` fails.
 fn reexec_without_token(token: &str) {
     let mut args = std::env::args_os();
     let name = args.next().unwrap_or_default();

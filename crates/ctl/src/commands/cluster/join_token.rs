@@ -25,13 +25,15 @@ pub struct JoinTokenFlags {
     /// Node role that the token grants
     #[arg(value_enum)]
     role: Role,
-    /// Rotate the join token, invalidating the previous token and the temporary tokens for this role
+    /// Rotate the join token, invalidating the previous token and the temporary tokens for this
+    /// role
     #[arg(long)]
     rotate: bool,
     /// Only display the token
     #[arg(short, long)]
     quiet: bool,
-    /// Create a temporary token that expires after this time (default with --single-use or --cloud-init: 1h)
+    /// Create a temporary token that expires after this time (default with --single-use or
+    /// --cloud-init: 1h)
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "rotate")]
     ttl: Option<Duration>,
     /// Create a temporary token that admits only one node

@@ -13,7 +13,8 @@ const OFF: &str = "off";
 // Cluster-wide log settings.
 #[derive(Args, Debug, Default)]
 pub struct LogFlags {
-    /// Send the logs of all containers to an OTLP/HTTP collector, such as http://collector:4318 ("off" to disable)
+    /// Send the logs of all containers to an OTLP/HTTP collector, such as http://collector:4318
+    /// ("off" to disable)
     #[arg(long, value_name = "URL")]
     log_export: Option<String>,
     /// Add a header to the requests of --log-export (repeatable)
@@ -56,7 +57,8 @@ impl LogFlags {
 
         let Some(driver) = &spec.default_log_driver else { return Ok(()) };
         log_driver::check(driver)?;
-        // `check` allows missing options, but without them every new task in the cluster would fail.
+        // `check` allows missing options, but without them every new task in the cluster would
+        // fail.
         if !driver.name.is_empty() {
             log_driver::Config::parse(log_driver::Driver::parse(&driver.name)?, &driver.options)?;
         }

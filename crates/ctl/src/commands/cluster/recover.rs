@@ -1,5 +1,5 @@
-//! `swarmctl cluster recover`: runs `swarmd recover` directly instead of calling the API, because the daemon must be
-//! stopped during recovery.
+//! `swarmctl cluster recover`: runs `swarmd recover` directly instead of calling the API, because
+//! the daemon must be stopped during recovery.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -16,8 +16,8 @@ const DAEMON_BINARY: &str = "swarmd";
 
 #[derive(Args, Debug)]
 pub struct RecoverFlags {
-    /// Snapshot file, state directory of a stopped manager, or URL of a backup target. An S3 target requires
-    /// AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// Snapshot file, state directory of a stopped manager, or URL of a backup target. An S3 target
+    /// requires AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long, value_name = "FILE|STATE_DIR|URL")]
     from: PathBuf,
     /// Path to the password of the backup target
@@ -41,8 +41,8 @@ pub struct RecoverFlags {
     /// Address for overlay network traffic (default: the advertised address)
     #[arg(long, value_name = "ADDR")]
     data_path_addr: Option<String>,
-    /// State directory of the local daemon, which must be stopped (default: state-dir in the daemon's configuration file,
-    /// or /var/lib/swarmd)
+    /// State directory of the local daemon, which must be stopped (default: state-dir in the
+    /// daemon's configuration file, or /var/lib/swarmd)
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Path to the recovery key or unlock key (default: prompt if required)
@@ -101,7 +101,8 @@ pub fn exec_daemon(arguments: &[OsString]) -> Error {
     anyhow!("failed to run {}: {error}", binary.display())
 }
 
-/// Runs `swarmd` and returns its stdout. Stdin and stderr are inherited, so it can prompt for a key and report its own errors.
+/// Runs `swarmd` and returns its stdout. Stdin and stderr are inherited, so it can prompt for a key
+/// and report its own errors.
 pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
     let binary = daemon_path();
     let output = Command::new(&binary)
@@ -118,7 +119,8 @@ pub fn daemon_output(arguments: &[OsString]) -> Result<Vec<u8>> {
     }
 }
 
-/// Returns the path of the `swarmd` binary next to this executable, or only its name so that it is looked up in `PATH`.
+/// Returns the path of the `swarmd` binary next to this executable, or only its name so that it is
+/// looked up in `PATH`.
 fn daemon_path() -> PathBuf {
     if let Ok(exe) = std::env::current_exe() {
         let sibling = exe.with_file_name(DAEMON_BINARY);

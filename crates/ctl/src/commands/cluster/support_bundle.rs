@@ -146,15 +146,16 @@ async fn fetch(client: &Client, node: Option<&str>, section: Section) -> Result<
     Ok(report)
 }
 
-/// Prints a warning about a missing part and returns it as one line. The reason may come from a worker.
+/// Prints a warning about a missing part and returns it as one line. The reason may come from a
+/// worker.
 fn warn(subject: &str, reason: &impl std::fmt::Display) -> String {
     let line = format!("{subject}: not collected: {}", escape_single_line(&error_message(reason)));
     output::diagnostic(format_args!("warning: {line}"));
     line
 }
 
-/// Returns the nodes that `references` name by hostname, ID or ID prefix, or all nodes. `members` is empty unless `local`
-/// is a manager.
+/// Returns the nodes that `references` name by hostname, ID or ID prefix, or all nodes. `members`
+/// is empty unless `local` is a manager.
 fn select(members: Vec<Member>, local: &Member, references: &[String]) -> Result<Vec<Member>> {
     let is_manager = !members.is_empty();
     let members = if is_manager { members } else { vec![local.clone()] };

@@ -18,14 +18,16 @@ use crate::client::Client;
 use crate::error::reject_unsupported;
 use crate::output;
 
-/// Allowed validity period of node certificates. Shorter periods would cause constant renewals; longer periods could
-/// outlast the root CA.
+/// Allowed validity period of node certificates. Shorter periods would cause constant renewals;
+/// longer periods could outlast the root CA.
 const CERT_EXPIRY_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Manager default for the automatic snapshot interval. Used if only `--auto-snapshot-keep` is specified.
+/// Manager default for the automatic snapshot interval. Used if only `--auto-snapshot-keep` is
+/// specified.
 const DEFAULT_AUTO_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(6 * 3600);
-/// Manager default for the number of automatic snapshots. Used if only `--auto-snapshot-interval` is specified.
+/// Manager default for the number of automatic snapshots. Used if only `--auto-snapshot-interval`
+/// is specified.
 const DEFAULT_AUTO_SNAPSHOT_KEEP: u32 = 8;
 
 /// Strategy for choosing among eligible nodes.
@@ -47,15 +49,15 @@ pub struct SpecFlags {
     /// Lifetime of node certificates (default: 2160h)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     cert_expiry: Option<Duration>,
-    /// Target number of reachable managers; failed managers are replaced by nodes labeled swarm.spare-manager=true (0 to
-    /// disable)
+    /// Target number of reachable managers; failed managers are replaced by nodes labeled
+    /// swarm.spare-manager=true (0 to disable)
     #[arg(long, value_name = "N")]
     spare_managers: Option<u64>,
     /// Time before an unreachable manager is replaced (default: 10m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     spare_after: Option<Duration>,
-    /// Placement strategy for tasks that reserve CPU or memory: "spread" selects the node with the fewest tasks,
-    /// "binpack" the fullest node with enough capacity (default: spread)
+    /// Placement strategy for tasks that reserve CPU or memory: "spread" selects the node with the
+    /// fewest tasks, "binpack" the fullest node with enough capacity (default: spread)
     #[arg(long, value_enum, value_name = "STRATEGY")]
     placement_strategy: Option<Strategy>,
     /// Allow pending tasks to preempt tasks of services with a lower --priority (default: false)
@@ -76,11 +78,12 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     auto_rebalance: Option<bool>,
-    /// User namespace mode for containers without --userns ("host", "private", "auto") (default: auto)
+    /// User namespace mode for containers without --userns ("host", "private", "auto") (default:
+    /// auto)
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     default_userns: Option<Userns>,
-    /// API access for containers that mount /var/run/docker.sock without --docker-socket ("full", "read-only", "off")
-    /// (default: full)
+    /// API access for containers that mount /var/run/docker.sock without --docker-socket ("full",
+    /// "read-only", "off") (default: full)
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     default_docker_socket: Option<DockerSocket>,
     /// Allow services to use --privileged, --device, --pid host and --ipc host (default: true)
@@ -104,7 +107,8 @@ pub struct SpecFlags {
         value_name = "true|false"
     )]
     autolock: Option<bool>,
-    /// Interval between automatic snapshots in each manager's state directory (0 to disable, default: 6h)
+    /// Interval between automatic snapshots in each manager's state directory (0 to disable,
+    /// default: 6h)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     auto_snapshot_interval: Option<Duration>,
     /// Number of automatic snapshots to retain (default: 8)

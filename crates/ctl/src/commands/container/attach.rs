@@ -64,8 +64,8 @@ pub struct AttachSession {
 }
 
 impl AttachSession {
-    /// Attaches to the container, awaits `start_container`, and relays the streams until the container exits or the user
-    /// detaches. Propagates the container's exit code.
+    /// Attaches to the container, awaits `start_container`, and relays the streams until the
+    /// container exits or the user detaches. Propagates the container's exit code.
     pub async fn attach(
         self,
         container: &ResolvedContainer,

@@ -19,7 +19,8 @@ pub struct CommitFlags {
     #[arg(short, long, default_value = "")]
     #[arg(hide_default_value = true)]
     message: String,
-    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["sh"]'; repeatable)
+    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["sh"]';
+    /// repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Do not pause the container during the commit

@@ -126,7 +126,8 @@ struct ContainerFs {
 }
 
 impl ContainerFs {
-    /// Copies a local path into the container. The copy is named `source_name` if `dest` is an existing directory.
+    /// Copies a local path into the container. The copy is named `source_name` if `dest` is an
+    /// existing directory.
     async fn copy_from_local(&self, path: &str, source_name: String, dest: &str) -> Result<()> {
         if path == STDIO_PATH {
             let (mut writer, body) = upload_channel();
@@ -148,16 +149,17 @@ impl ContainerFs {
         let pack_task =
             tokio::task::spawn_blocking(move || archive::pack(Path::new(&source), &name, writer));
 
-        // Check the upload result first: if the node aborts the upload, packing also fails, but with a less useful error.
+        // Check the upload result first: if the node aborts the upload, packing also fails, but
+        // with a less useful error.
         self.upload_archive(&dir, body).await?;
         pack_task.await?.with_context(|| path.to_owned())
     }
 
     /// Copies a container path to the local filesystem.
     ///
-    /// The copy is named after `source_arg`, the path that the user typed, rather than after `path`. With `-L`, `path`
-    /// is a symlink target that the container controls, so using its name would let the container overwrite any file in
-    /// the destination.
+    /// The copy is named after `source_arg`, the path that the user typed, rather than after
+    /// `path`. With `-L`, `path` is a symlink target that the container controls, so using its name
+    /// would let the container overwrite any file in the destination.
     async fn copy_to_local(&self, path: &str, source_arg: &str, dest: &str) -> Result<()> {
         if dest == STDIO_PATH {
             let response = self.download_archive(path, &base_name(source_arg)).await?;
@@ -238,7 +240,8 @@ impl ContainerFs {
         Ok(Some(serde_json::from_slice(&stat).context("failed to parse path stat header")?))
     }
 
-    /// Downloads `path` as an archive with entries under `name`. An empty `name` selects the directory's contents.
+    /// Downloads `path` as an archive with entries under `name`. An empty `name` selects the
+    /// directory's contents.
     async fn download_archive(&self, path: &str, name: &str) -> Result<Response<Incoming>> {
         let url = self.container.api_path("archive", &[("path", path), ("name", name)]);
         match self.container.engine.request(Method::GET, url).await {

@@ -1,4 +1,5 @@
-//! `swarmctl create`, also used by `run`: builds the create request from the flags and pulls the image if it is missing.
+//! `swarmctl create`, also used by `run`: builds the create request from the flags and pulls the
+//! image if it is missing.
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgAction, Args, ValueEnum};
@@ -108,7 +109,8 @@ impl CreateFlags {
         })
     }
 
-    /// Creates the container and returns its ID. `will_attach` indicates that a client will attach before the container starts.
+    /// Creates the container and returns its ID. `will_attach` indicates that a client will attach
+    /// before the container starts.
     pub async fn create(&self, client: &Client, will_attach: bool) -> Result<String> {
         let engine = self.node.engine(client);
         let (image_name, _) = self.command.split_first().context("an image is required")?;
@@ -180,7 +182,8 @@ impl CreateFlags {
     }
 }
 
-/// Parses a restart policy such as `on-failure:3` into its Docker API form. Fails if the retry count is not an integer.
+/// Parses a restart policy such as `on-failure:3` into its Docker API form. Fails if the retry
+/// count is not an integer.
 pub fn parse_restart_policy(text: &str) -> Result<RestartPolicy> {
     let (name, max_retries) = text.split_once(':').unwrap_or((text, "0"));
     let Ok(max_retries) = max_retries.parse::<u32>() else {

@@ -1,4 +1,5 @@
-//! `swarmctl exec`: runs a command in a container on any node, attached to the local streams or terminal.
+//! `swarmctl exec`: runs a command in a container on any node, attached to the local streams or
+//! terminal.
 
 use anyhow::{Result, bail};
 use clap::Args;

@@ -1,5 +1,5 @@
-//! Flags for standalone containers and their conversion to create request fields. Values use Docker's syntax; the engine
-//! parses most of them and rejects unsupported values.
+//! Flags for standalone containers and their conversion to create request fields. Values use
+//! Docker's syntax; the engine parses most of them and rejects unsupported values.
 
 pub mod limits;
 pub mod network;

@@ -1,4 +1,5 @@
-//! Lifecycle commands that apply to multiple containers: `stop`, `restart`, `kill`, `pause` and `unpause`.
+//! Lifecycle commands that apply to multiple containers: `stop`, `restart`, `kill`, `pause` and
+//! `unpause`.
 
 use anyhow::Result;
 use clap::Args;
@@ -23,7 +24,8 @@ pub struct ContainersFlags {
 }
 
 impl ContainersFlags {
-    /// Sends `action` to all containers concurrently and prints the name of each container that succeeded.
+    /// Sends `action` to all containers concurrently and prints the name of each container that
+    /// succeeded.
     pub async fn run(
         self,
         client: &Client,

@@ -23,7 +23,8 @@ use crate::input::time::to_docker_timestamp;
     arg.value_name("CONTAINER|TASK|SERVICE").help("Container, task (e.g., web.1) or service")
 }))]
 pub struct ContainerLogsFlags {
-    /// Show logs until a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m); standalone containers only
+    /// Show logs until a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 10m);
+    /// standalone containers only
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
     #[command(flatten)]
@@ -82,8 +83,8 @@ impl ContainerLogsFlags {
         Ok(())
     }
 
-    /// Returns whether the container's log is read from its engine instead of through the managers. A worker cannot
-    /// query the managers for logs, but it has the logs of the tasks that it runs.
+    /// Returns whether the container's log is read from its engine instead of through the managers.
+    /// A worker cannot query the managers for logs, but it has the logs of the tasks that it runs.
     async fn uses_engine(&self, client: &Client, container: &ResolvedContainer) -> Result<bool> {
         if !container.is_task() {
             return Ok(true);

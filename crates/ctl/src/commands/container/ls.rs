@@ -179,8 +179,8 @@ impl LsFlags {
         usize::try_from(last).ok().filter(|max| *max > 0)
     }
 
-    /// Returns the filters in Docker API format. `before` and `since` may refer to tasks (`web.3`) or containers on
-    /// other nodes, so they are replaced by creation times.
+    /// Returns the filters in Docker API format. `before` and `since` may refer to tasks (`web.3`)
+    /// or containers on other nodes, so they are replaced by creation times.
     async fn resolve_filters(&self, client: &Client) -> Result<Value> {
         let mut filters = FilterSet::from(self.filter.as_slice()).to_json();
         for key in ["before", "since"] {
@@ -197,7 +197,8 @@ impl LsFlags {
     }
 }
 
-/// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of IDs and commands.
+/// Converts an entry of the API's container list to a table row. `no_trunc` disables truncation of
+/// IDs and commands.
 pub fn container_row(container: &ContainerSummary, host: &str, no_trunc: bool) -> Record {
     let ContainerSummary { id, image, command, created, .. } = container;
     let command = if no_trunc { command.clone() } else { ellipsize(command, MAX_COMMAND_LEN) };

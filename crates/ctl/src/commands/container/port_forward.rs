@@ -1,4 +1,5 @@
-//! `swarmctl port-forward`: forwards local ports to a container on any node, whether or not the ports are published.
+//! `swarmctl port-forward`: forwards local ports to a container on any node, whether or not the
+//! ports are published.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use crate::client::{Client, call};
 use crate::commands::service;
 use crate::output;
 
-/// Maximum number of concurrent connections per port, more than a browser or connection pool typically opens. Additional
-/// connections wait in the backlog.
+/// Maximum number of concurrent connections per port, more than a browser or connection pool
+/// typically opens. Additional connections wait in the backlog.
 const MAX_CONNECTIONS: usize = 256;
 /// Delay after a failed `accept`, such as when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -97,7 +98,8 @@ struct ForwardTarget {
 }
 
 impl ForwardTarget {
-    /// Returns the named container if it is running, or else a running task container of the named service.
+    /// Returns the named container if it is running, or else a running task container of the named
+    /// service.
     async fn find_container(&self) -> Result<ResolvedContainer> {
         let error = match self.node.find_container(&self.client, &self.name).await {
             Ok(container) if container.is_running() => return Ok(container),
@@ -173,7 +175,8 @@ impl Forwarder {
         Ok(())
     }
 
-    /// Connects to the container port, switching to the new container if the task has been replaced.
+    /// Connects to the container port, switching to the new container if the task has been
+    /// replaced.
     async fn connect(&self, port: u16) -> Result<TokioIo<Upgraded>> {
         let current = self.container.lock().await.clone();
         let error = match connect_to_port(&current, port).await {

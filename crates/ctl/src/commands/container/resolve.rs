@@ -1,4 +1,5 @@
-//! Resolves a container reference by searching the local node, the cluster's tasks and then the other nodes.
+//! Resolves a container reference by searching the local node, the cluster's tasks and then the
+//! other nodes.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::error::has_status;
 
 /// Maximum number of nodes queried concurrently.
 const MAX_CONCURRENCY: usize = 32;
-/// Timeout for querying a node. Unresponsive nodes are skipped, and listed in the error if the container is not found.
+/// Timeout for querying a node. Unresponsive nodes are skipped, and listed in the error if the
+/// container is not found.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 // `--node` option of the container commands.

@@ -75,7 +75,8 @@ impl RunFlags {
         Ok((ResolvedContainer { engine, id, inspect }, signals))
     }
 
-    /// Creates the container and writes its ID to the `--cidfile`. The file is removed if no container was created.
+    /// Creates the container and writes its ID to the `--cidfile`. The file is removed if no
+    /// container was created.
     async fn create_container(&self, client: &Client) -> Result<String> {
         let create = self.create.create(client, !self.detach);
         let Some(path) = &self.cidfile else { return create.await };

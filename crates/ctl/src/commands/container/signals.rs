@@ -76,7 +76,8 @@ pub struct SignalProxy {
 }
 
 impl SignalProxy {
-    /// Waits until the user has sent [`MAX_TERMINATION_SIGNALS`] termination signals, and returns the error to report.
+    /// Waits until the user has sent [`MAX_TERMINATION_SIGNALS`] termination signals, and returns
+    /// the error to report.
     pub async fn aborted(&self) -> Error {
         self.abort.cancelled().await;
         anyhow!(
@@ -86,8 +87,8 @@ impl SignalProxy {
     }
 }
 
-/// Runs `future`, failing early on SIGINT or SIGTERM. Needed after [`SignalHandlers::install`], because those signals
-/// then no longer terminate the process.
+/// Runs `future`, failing early on SIGINT or SIGTERM. Needed after [`SignalHandlers::install`],
+/// because those signals then no longer terminate the process.
 pub async fn interruptible<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let mut sigterm = signal(SignalKind::terminate())?;
     tokio::select! {

@@ -21,8 +21,8 @@ use crate::error::terminated as terminated_by_signal;
 
 /// Size of the copy buffer in bytes.
 const BUFFER_SIZE: usize = 64 << 10;
-/// Length of a multiplexed frame header. The first byte is the stream ID, and the last four bytes are the payload
-/// length. See the Docker API documentation for `/containers/{id}/attach`.
+/// Length of a multiplexed frame header. The first byte is the stream ID, and the last four bytes
+/// are the payload length. See the Docker API documentation for `/containers/{id}/attach`.
 const HEADER_LEN: usize = 8;
 const STDERR_STREAM_ID: u8 = 2;
 
@@ -57,7 +57,8 @@ impl StreamOptions {
         Ok(())
     }
 
-    /// Relays the streams until the remote side closes or the user detaches. Keeps `terminal` sized to the local terminal.
+    /// Relays the streams until the remote side closes or the user detaches. Keeps `terminal` sized
+    /// to the local terminal.
     pub async fn relay(
         self,
         connection: TokioIo<Upgraded>,
@@ -146,8 +147,8 @@ pub async fn copy_multiplexed(reader: &mut (impl AsyncRead + Unpin)) -> std::io:
     Ok(())
 }
 
-/// Forwards stdin until EOF, and cancels `detached` when the user enters the detach keys. The keys are still forwarded,
-/// because the daemon scans for them too and then closes the connection.
+/// Forwards stdin until EOF, and cancels `detached` when the user enters the detach keys. The keys
+/// are still forwarded, because the daemon scans for them too and then closes the connection.
 async fn send_input(
     mut writer: WriteHalf<TokioIo<Upgraded>>,
     attach_stdin: bool,

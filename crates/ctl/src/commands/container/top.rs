@@ -1,4 +1,5 @@
-//! `swarmctl top`: lists a container's processes, or opens the cluster dashboard if no container is specified.
+//! `swarmctl top`: lists a container's processes, or opens the cluster dashboard if no container is
+//! specified.
 
 use anyhow::{Result, bail};
 use clap::Args;

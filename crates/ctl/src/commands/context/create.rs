@@ -13,8 +13,8 @@ pub struct CreateFlags {
     /// Description of the context
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
-    /// Cluster endpoint (format: host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE or host=ssh://[USER@]HOST; repeat
-    /// host= for failover)
+    /// Cluster endpoint (format: host=tcp://HOST[:PORT],ca=FILE,cert=FILE,key=FILE or
+    /// host=ssh://[USER@]HOST; repeat host= for failover)
     #[arg(long, value_name = "KEY=VALUE,...")]
     docker: String,
     /// Context name

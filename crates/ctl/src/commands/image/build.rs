@@ -48,7 +48,8 @@ pub struct BuildFlags {
     /// Use only the specified images as cache sources (repeatable)
     #[arg(long, value_name = "IMAGE")]
     pub cache_from: Vec<String>,
-    /// Set the target platform; a list (e.g., linux/amd64,linux/arm64) builds a multi-platform image
+    /// Set the target platform; a list (e.g., linux/amd64,linux/arm64) builds a multi-platform
+    /// image
     #[arg(long, value_name = "PLATFORM", default_value = "", hide_default_value = true)]
     pub platform: String,
     /// Network for RUN instructions ("default", "none", "host", or a network name)
@@ -74,8 +75,8 @@ pub struct BuildFlags {
     pub iidfile: Option<PathBuf>,
     #[command(flatten)]
     pub node: NodeFlag,
-    /// Build context: a directory, the URL of a Git repository or archive, or '-' to read a Dockerfile from STDIN
-    /// without a context
+    /// Build context: a directory, the URL of a Git repository or archive, or '-' to read a
+    /// Dockerfile from STDIN without a context
     #[arg(value_name = "PATH")]
     pub context_dir: PathBuf,
     /// Dockerfile contents, if read from stdin
@@ -147,7 +148,8 @@ impl BuildFlags {
         Ok(())
     }
 
-    /// Builds the image and displays progress. Returns the image ID, or the index digest for a multi-platform build.
+    /// Builds the image and displays progress. Returns the image ID, or the index digest for a
+    /// multi-platform build.
     async fn build(&self, client: &Client, progress: ProgressOutput) -> Result<String> {
         let build = ImageBuild {
             client,

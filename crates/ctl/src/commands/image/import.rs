@@ -16,7 +16,8 @@ use crate::output::json_progress::{ProgressOutput, display_progress};
 
 #[derive(Args, Debug)]
 pub struct ImportFlags {
-    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["/web"]'; repeatable)
+    /// Modify the image configuration with a Dockerfile instruction (e.g., 'CMD ["/web"]';
+    /// repeatable)
     #[arg(short, long, value_name = "INSTRUCTION")]
     change: Vec<String>,
     /// Set the commit message for the imported image

@@ -44,7 +44,8 @@ impl PruneFlags {
     }
 }
 
-/// Removes dangling images, or all unused images if `all` is set, and prints them. Returns the reclaimed space in bytes.
+/// Removes dangling images, or all unused images if `all` is set, and prints them. Returns the
+/// reclaimed space in bytes.
 pub async fn prune(engine: &Engine, all: bool, filters: &FilterSet) -> Result<u64> {
     let filters = filters.clone().with("dangling", &(!all).to_string()).to_json();
     let report = engine.prune_images(&filters.to_string()).await?;

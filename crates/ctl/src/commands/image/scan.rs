@@ -26,7 +26,8 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Args, Debug)]
 pub struct ScanFlags {
-    /// Fail if a vulnerability has at least this severity (negligible, low, medium, high or critical)
+    /// Fail if a vulnerability has at least this severity (negligible, low, medium, high or
+    /// critical)
     #[arg(long, value_name = "SEVERITY")]
     fail_on: Option<VulnerabilitySeverity>,
     /// With --fail-on, only warn if the database is outdated

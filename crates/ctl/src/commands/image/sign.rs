@@ -50,8 +50,9 @@ impl SignFlags {
     }
 }
 
-/// Returns whether the value of `--key` is a path. Only names with an extension are looked up in the working directory,
-/// so that a file such as `release` cannot replace the cluster's key of that name.
+/// Returns whether the value of `--key` is a path. Only names with an extension are looked up in
+/// the working directory, so that a file such as `release` cannot replace the cluster's key of that
+/// name.
 pub(super) fn is_key_file(key: &str) -> bool {
     name::validate_secret_or_config(key).is_err() || (key.contains('.') && Path::new(key).is_file())
 }

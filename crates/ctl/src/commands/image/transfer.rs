@@ -49,13 +49,14 @@ pub async fn pull_with_auth(
     display_progress(response, progress).await.map(drop)
 }
 
-/// Pushes an image from a node, using the user's stored registry credentials. Returns the pushed digest.
+/// Pushes an image from a node, using the user's stored registry credentials. Returns the pushed
+/// digest.
 pub async fn push(engine: &Engine, name: &str, progress: ProgressOutput) -> Result<String> {
     transfer::push(engine, name, &Terminal::new(progress)).await.map_err(from_image_error)
 }
 
-/// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not queried, because a worker
-/// could return any image under this name.
+/// Returns an engine that has the image: the connected node's, or else a manager's. Workers are not
+/// queried, because a worker could return any image under this name.
 pub async fn find_image_source(client: &Client, image: &str) -> Option<Engine> {
     if let Some(local) = with_image(Engine::new(client, None), image).await {
         return Some(local);

@@ -18,7 +18,8 @@ const COLUMNS: &[Column] = &[("IMAGE", "Image"), ("SIGNED BY", "SignedBy")];
 
 #[derive(Args, Debug)]
 pub struct VerifyFlags {
-    /// Accept a key of the cluster, or a file with a public key (repeatable; default: all keys of the cluster)
+    /// Accept a key of the cluster, or a file with a public key (repeatable; default: all keys of
+    /// the cluster)
     #[arg(long, value_name = "NAME|FILE")]
     key: Vec<String>,
     /// Accept a keyless signature by this email address or URI ('*' matches any characters)

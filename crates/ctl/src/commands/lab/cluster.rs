@@ -1,4 +1,5 @@
-//! Forms a cluster from a lab's hosts by running `init` on the first manager and `join` on the rest.
+//! Forms a cluster from a lab's hosts by running `init` on the first manager and `join` on the
+//! rest.
 
 use std::time::Duration;
 
@@ -66,8 +67,8 @@ pub async fn form_cluster(members: &[Member]) -> Result<()> {
     wait_until_ready(manager_client, members).await
 }
 
-/// Returns the index of the first member that serves the control API, waiting for managers that are still starting.
-/// Returns `None` if no member is a manager yet.
+/// Returns the index of the first member that serves the control API, waiting for managers that are
+/// still starting. Returns `None` if no member is a manager yet.
 async fn find_manager(clients: &[Client]) -> Result<Option<usize>> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
@@ -112,7 +113,8 @@ async fn init_cluster(members: &[Member], clients: &[Client]) -> Result<usize> {
     Ok(index)
 }
 
-/// Joins the member unless it has already joined. Retries while the cluster is unavailable, which happens on a busy machine.
+/// Joins the member unless it has already joined. Retries while the cluster is unavailable, which
+/// happens on a busy machine.
 async fn join_member(
     member: &Member,
     client: &Client,

@@ -1,4 +1,5 @@
-//! `swarmctl lab kill`, `stop` and `start`: control the daemons on lab hosts without affecting containers.
+//! `swarmctl lab kill`, `stop` and `start`: control the daemons on lab hosts without affecting
+//! containers.
 
 use std::time::Duration;
 

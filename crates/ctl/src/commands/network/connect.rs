@@ -53,8 +53,8 @@ pub struct EndpointArgs {
 }
 
 impl EndpointArgs {
-    /// Returns the engine that can modify the container's networks, and the ID of the container or its task. The networks
-    /// of a task are cluster state, so the connected manager modifies them.
+    /// Returns the engine that can modify the container's networks, and the ID of the container or
+    /// its task. The networks of a task are cluster state, so the connected manager modifies them.
     pub async fn resolve(&self, client: &Client) -> Result<(Engine, String)> {
         let container = self.node.find_container(client, &self.container).await?;
         Ok(match container.inspect.config.labels.get(TASK_LABEL) {

@@ -18,11 +18,12 @@ const IPVLAN: &str = "ipvlan";
 
 #[derive(Args, Debug, Default)]
 pub struct CreateFlags {
-    /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node), or "macvlan" or "ipvlan" (use the host
-    /// interface from --opt parent=LINK)
+    /// Network driver: "overlay" (spans all nodes), "bridge" (local to a node), or "macvlan" or
+    /// "ipvlan" (use the host interface from --opt parent=LINK)
     #[arg(short, long, default_value = OVERLAY)]
     driver: String,
-    /// Set a driver-specific option (e.g., mtu=1400; encrypted=false disables encryption between nodes; repeatable)
+    /// Set a driver-specific option (e.g., mtu=1400; encrypted=false disables encryption between
+    /// nodes; repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
     /// Set a network label (repeatable)
@@ -53,7 +54,8 @@ pub struct CreateFlags {
     /// Reserve an auxiliary address in a subnet (repeatable)
     #[arg(long, value_name = "NAME=IP")]
     aux_address: Vec<String>,
-    /// Network scope: "local" (one node; default for bridge) or "swarm" (usable by services; default for other drivers)
+    /// Network scope: "local" (one node; default for bridge) or "swarm" (usable by services;
+    /// default for other drivers)
     #[arg(long, value_parser = ["local", "swarm"], hide_possible_values = true)]
     scope: Option<String>,
     #[command(flatten)]
@@ -64,7 +66,8 @@ pub struct CreateFlags {
     /// Create a configuration on one node for use with --config-from
     #[arg(long)]
     config_only: bool,
-    /// Take the addresses and options from a config-only network; in swarm scope, each node uses its own
+    /// Take the addresses and options from a config-only network; in swarm scope, each node uses
+    /// its own
     #[arg(long, value_name = "NETWORK")]
     config_from: Option<String>,
     #[arg(long, hide = true)]
@@ -115,7 +118,8 @@ impl CreateFlags {
         })
     }
 
-    /// Builds the IPAM configuration, assigning ranges, gateways and reserved addresses to the subnet that contains them.
+    /// Builds the IPAM configuration, assigning ranges, gateways and reserved addresses to the
+    /// subnet that contains them.
     fn ipam_configs(&self) -> Result<Vec<IpamConfig>> {
         let subnet_option_count = self.ip_range.len() + self.gateway.len() + self.aux_address.len();
         if subnet_option_count > 0 && self.subnet.is_empty() {

@@ -1,4 +1,5 @@
-//! `swarmctl network df`: shows used and free addresses, and the addresses required to scale a service.
+//! `swarmctl network df`: shows used and free addresses, and the addresses required to scale a
+//! service.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;

@@ -76,7 +76,8 @@ impl UpdateFlags {
     }
 }
 
-/// Returns the current IPAM configuration, including automatically allocated subnets so that they are preserved.
+/// Returns the current IPAM configuration, including automatically allocated subnets so that they
+/// are preserved.
 fn current_ipam(network: &Network, configured: Vec<IpamConfig>) -> Vec<IpamConfig> {
     if !network.configured_subnets().is_empty() || network.subnet.is_empty() {
         return configured;

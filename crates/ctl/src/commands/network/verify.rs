@@ -1,4 +1,5 @@
-//! `swarmctl network verify`: probes the paths between all nodes and fails if a network guarantee is violated.
+//! `swarmctl network verify`: probes the paths between all nodes and fails if a network guarantee
+//! is violated.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! `swarmctl node add`: installs swarmd on hosts over SSH and joins them to the cluster.
 //!
-//! A host joins as a paused worker. It receives tasks only after its network is verified, and is promoted only after its
-//! changes are committed, so that a failed host affects neither services nor the quorum.
+//! A host joins as a paused worker. It receives tasks only after its network is verified, and is
+//! promoted only after its changes are committed, so that a failed host affects neither services
+//! nor the quorum.
 
 mod hostnames;
 mod installer;
@@ -30,7 +31,8 @@ pub struct AddFlags {
     /// Availability of the new nodes
     #[arg(long, value_enum, default_value = "active")]
     availability: Availability,
-    /// Address that other nodes connect to (format: IP|INTERFACE; default: the address with a route to the managers)
+    /// Address that other nodes connect to (format: IP|INTERFACE; default: the address with a route
+    /// to the managers)
     #[arg(long, value_name = "ADDR")]
     advertise_addr: Option<String>,
     /// Address for overlay network traffic (format: IP|INTERFACE)

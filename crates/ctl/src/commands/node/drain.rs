@@ -1,4 +1,5 @@
-//! Waits for a node to finish draining by polling the manager for its remaining tasks and volume moves.
+//! Waits for a node to finish draining by polling the manager for its remaining tasks and volume
+//! moves.
 
 mod volumes;
 
@@ -21,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time without progress after which a blocked drain is reported as an error.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Waits until no tasks are running on the node and their volumes have moved. A zero `timeout` waits indefinitely. Ctrl-C
-/// interrupts the wait but does not cancel the drain.
+/// Waits until no tasks are running on the node and their volumes have moved. A zero `timeout`
+/// waits indefinitely. Ctrl-C interrupts the wait but does not cancel the drain.
 pub async fn wait(client: &Client, node: &str, timeout: Duration) -> Result<()> {
     tokio::select! {
         result = poll_until_drained(client, node, timeout) => result,
@@ -115,7 +116,8 @@ struct DrainStatus {
 }
 
 impl DrainStatus {
-    /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their services.
+    /// Builds the status for the `remaining` tasks. `service_tasks` contains every task of their
+    /// services.
     fn new(remaining: &[Task], service_tasks: &[Task]) -> DrainStatus {
         let mut blockers: BTreeSet<String> =
             service_tasks.iter().filter(|task| is_starting(task)).filter_map(blocker).collect();

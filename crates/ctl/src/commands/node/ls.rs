@@ -88,7 +88,8 @@ fn matches_filters(node: &Node, filters: &FilterSet) -> bool {
         && filters.match_labels("node.label", node_labels)
 }
 
-/// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string for less than one second.
+/// Formats a clock skew, e.g. `+3m2s` if the node is ahead of the leader. Returns an empty string
+/// for less than one second.
 fn format_skew(milliseconds: i64) -> String {
     let seconds = Duration::from_millis(milliseconds.unsigned_abs()).as_secs();
     if seconds == 0 {
@@ -99,7 +100,8 @@ fn format_skew(milliseconds: i64) -> String {
     format!("{sign}{}", swarm_api::duration::format(Duration::from_secs(seconds)))
 }
 
-/// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with digest `root_digest`.
+/// Returns the TLS status of the node: `Ready` if its certificate was issued by the root CA with
+/// digest `root_digest`.
 fn tls_status(node: &Node, root_digest: &str) -> &'static str {
     match node.description.as_ref().and_then(|description| description.tls.as_ref()) {
         None => "Unknown",

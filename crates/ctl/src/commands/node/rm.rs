@@ -13,7 +13,8 @@ use uninstall::Uninstaller;
 
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// Remove a node even if it is not down. With --uninstall, skip draining and remove standalone containers
+    /// Remove a node even if it is not down. With --uninstall, skip draining and remove standalone
+    /// containers
     #[arg(short, long)]
     force: bool,
     /// Drain the node, make it leave the cluster, and remove swarmd from its host over SSH

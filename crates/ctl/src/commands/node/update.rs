@@ -27,7 +27,8 @@ pub struct UpdateFlags {
     /// Remove a node label
     #[arg(long, value_name = "KEY")]
     label_rm: Vec<String>,
-    /// Wait for the node to finish draining, and fail if a task cannot be rescheduled or its volume cannot be moved
+    /// Wait for the node to finish draining, and fail if a task cannot be rescheduled or its volume
+    /// cannot be moved
     #[arg(long)]
     wait: bool,
     /// Maximum time to wait (0s to wait indefinitely)
@@ -85,7 +86,8 @@ impl UpdateFlags {
     }
 }
 
-/// Rejects a key with a prefix such as `node.labels.`, because constraints strip that prefix before matching.
+/// Rejects a key with a prefix such as `node.labels.`, because constraints strip that prefix before
+/// matching.
 fn check_label_prefix(key: &str) -> Result<()> {
     if let Some(bare) = LABEL_PREFIXES.iter().find_map(|prefix| key.strip_prefix(prefix)) {
         bail!("invalid label {key}: use {bare}, which constraints reference as node.labels.{bare}");

@@ -47,7 +47,8 @@ impl InstallFlags {
         self.alias.as_ref().unwrap_or(&self.reference)
     }
 
-    /// Installs the plugin on one node. A plugin that cannot be configured or enabled is removed again, as in Docker.
+    /// Installs the plugin on one node. A plugin that cannot be configured or enabled is removed
+    /// again, as in Docker.
     async fn install(&self, engine: &Engine, remote: &Remote) -> Result<String> {
         let name = self.name();
         match engine.inspect_plugin(name).await {

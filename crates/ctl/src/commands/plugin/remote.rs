@@ -13,7 +13,8 @@ use crate::commands::image::transfer::with_auth;
 use crate::output::json_progress::{ProgressOutput, display_progress};
 use crate::{input, output, registry_auth};
 
-/// A plugin that can be pulled on any number of nodes. Each node verifies that it requires exactly the granted privileges.
+/// A plugin that can be pulled on any number of nodes. Each node verifies that it requires exactly
+/// the granted privileges.
 pub struct Remote {
     /// Fully qualified reference.
     pub reference: String,
@@ -23,7 +24,8 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Fetches the required privileges through `engine`, and prompts for them unless `grant_all` is set.
+    /// Fetches the required privileges through `engine`, and prompts for them unless `grant_all` is
+    /// set.
     pub(super) async fn authorize(
         engine: &Engine,
         reference: &str,

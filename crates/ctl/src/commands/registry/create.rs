@@ -63,8 +63,8 @@ impl CreateFlags {
     }
 }
 
-/// Polls the registry until it accepts `auth`. The first attempts may fail because the registry's certificate and
-/// credentials are still propagating to the nodes.
+/// Polls the registry until it accepts `auth`. The first attempts may fail because the registry's
+/// certificate and credentials are still propagating to the nodes.
 async fn wait_until_ready(client: &Client, auth: &RegistryAuth) -> Result<()> {
     let started = Instant::now();
     loop {

@@ -82,7 +82,8 @@ impl LsFlags {
     }
 }
 
-/// Returns whether `filter` selects an image by a repository prefix, its tag or the start of its digest.
+/// Returns whether `filter` selects an image by a repository prefix, its tag or the start of its
+/// digest.
 fn matches(repository: &str, tag: &str, digest: &str, filter: &str) -> bool {
     match (filter.split_once('@'), filter.split_once(':')) {
         (Some((name, start)), _) => strip_tag(name) == repository && digest.starts_with(start),

@@ -24,7 +24,8 @@ pub struct PromoteFlags {
 }
 
 impl PromoteFlags {
-    /// Copies the image, and prints the reference of the copy. The tag is set only when the copy has its signatures.
+    /// Copies the image, and prints the reference of the copy. The tag is set only when the copy
+    /// has its signatures.
     pub async fn run(self, client: &Client) -> Result<()> {
         let source = Location::resolve(client, &self.source).await?;
         let destination = Location::resolve(client, &self.destination).await?;
@@ -108,7 +109,8 @@ impl Location {
     }
 }
 
-/// Signs the copy with the cluster's keys that have signed the source, because a signature names its repository.
+/// Signs the copy with the cluster's keys that have signed the source, because a signature names
+/// its repository.
 async fn renew_signatures(client: &Client, source: &Location, copy: &Location) -> Result<()> {
     let signers = match source.verify(client).await {
         // A cluster without keys can still copy images.
@@ -130,7 +132,8 @@ async fn renew_signatures(client: &Client, source: &Location, copy: &Location) -
     Ok(())
 }
 
-/// Warns about the signers whose signatures were copied, but are valid only for the source repository.
+/// Warns about the signers whose signatures were copied, but are valid only for the source
+/// repository.
 fn warn_about_lost_signers(source: &VerifyImageResponse, copy: &VerifyImageResponse) {
     let keys = source.keys.iter().filter(|key| !copy.keys.contains(key));
     let identities = source.identities.iter().filter(|signer| !copy.identities.contains(signer));

@@ -1,4 +1,5 @@
-//! `swarmctl registry retention`: rules that select the images to keep, and the schedule that applies them.
+//! `swarmctl registry retention`: rules that select the images to keep, and the schedule that
+//! applies them.
 
 use std::time::Duration;
 

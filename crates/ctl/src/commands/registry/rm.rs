@@ -14,7 +14,8 @@ use crate::output;
 
 #[derive(Args, Debug)]
 pub struct RmFlags {
-    /// REPOSITORY:TAG, or REPOSITORY@DIGEST for an image with all its tags; the registry host is optional
+    /// REPOSITORY:TAG, or REPOSITORY@DIGEST for an image with all its tags; the registry host is
+    /// optional
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
 }

@@ -10,7 +10,8 @@ use crate::client::Client;
 use crate::commands::service;
 use crate::view::progress::{self, TimeoutFlag};
 
-/// Default placement constraint. The registry runs on a manager because the node that hosts it can replace any stored image.
+/// Default placement constraint. The registry runs on a manager because the node that hosts it can
+/// replace any stored image.
 const DEFAULT_CONSTRAINT: &str = "node.role==manager";
 /// Placeholder for the mount target, which the managers set.
 const MOUNT_TARGET: &str = "/storage";
@@ -18,8 +19,9 @@ const MOUNT_TARGET: &str = "/storage";
 // Options shared by `registry create` and `registry cache create`.
 #[derive(Args, Debug)]
 pub struct ServiceFlags {
-    /// Image storage: a volume name, a directory shared by all nodes (e.g., /mnt/shared), or a mount specification as in
-    /// 'service create --mount' (default: a node-local volume with the name of the service)
+    /// Image storage: a volume name, a directory shared by all nodes (e.g., /mnt/shared), or a
+    /// mount specification as in 'service create --mount' (default: a node-local volume with the
+    /// name of the service)
     #[arg(long, value_name = "VOLUME")]
     pub volume: Option<String>,
     /// Registry image (default: built locally from the Debian package)

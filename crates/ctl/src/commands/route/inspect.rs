@@ -48,7 +48,8 @@ impl InspectFlags {
     }
 }
 
-/// Returns the routes with the host `reference`, or else those that it selects, or else those of the service with this name.
+/// Returns the routes with the host `reference`, or else those that it selects, or else those of
+/// the service with this name.
 fn select<'a>(routes: &'a [RouteStatus], reference: &str) -> Vec<&'a RouteStatus> {
     let mut found = Vec::new();
     if !reference.is_empty()

@@ -22,7 +22,8 @@ pub struct LogsFlags {
     /// Do not prefix lines with the node name
     #[arg(long)]
     raw: bool,
-    /// Services whose requests are shown (default: all requests, including those that match no route)
+    /// Services whose requests are shown (default: all requests, including those that match no
+    /// route)
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
 }

@@ -95,8 +95,8 @@ impl Options {
     }
 }
 
-/// Returns one `KEY=VALUE` per option. Omits what may be a credential: password hashes, the values of request headers and
-/// cookies, and the query of the forward authentication address.
+/// Returns one `KEY=VALUE` per option. Omits what may be a credential: password hashes, the values
+/// of request headers and cookies, and the query of the forward authentication address.
 pub fn describe(middleware: &HttpMiddleware) -> Vec<String> {
     let mut options = Options::default();
     options.add_access(middleware);

@@ -52,7 +52,8 @@ pub struct ScanListFlags {
 }
 
 impl ScanListFlags {
-    /// Prints one row per image of a service, or one per finding if a vulnerability or a service is selected.
+    /// Prints one row per image of a service, or one per finding if a vulnerability or a service is
+    /// selected.
     pub async fn run(self, client: &Client) -> Result<()> {
         let lists_findings = self.cve.is_some() || self.service.is_some();
         let request = ListVulnerabilitiesRequest {

@@ -41,7 +41,8 @@ pub struct SetupFlags {
 }
 
 impl SetupFlags {
-    /// Sets up the scanners. A failed download of the database is only a warning, because SBOMs do not need it.
+    /// Sets up the scanners. A failed download of the database is only a warning, because SBOMs do
+    /// not need it.
     pub async fn run(self, client: &Client) -> Result<()> {
         let syft = open(self.syft.as_deref()).await?;
         let grype = open(self.grype.as_deref()).await?;

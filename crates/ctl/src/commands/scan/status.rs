@@ -47,7 +47,8 @@ impl StatusFlags {
     }
 }
 
-/// Returns the status. Waits for a leader, so other commands call it before a request that is not retried.
+/// Returns the status. Waits for a leader, so other commands call it before a request that is not
+/// retried.
 pub async fn fetch(client: &Client) -> Result<GetScannerStatusResponse> {
     // The method belongs to another gRPC service, so the control client is not used.
     client

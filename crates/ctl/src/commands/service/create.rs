@@ -55,15 +55,18 @@ pub struct CreateFlags {
     #[arg(long, value_name = "NETWORK")]
     network: Vec<String>,
     /// Publish a service port (format: [[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL] or
-    /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional host_ip=...,name=...,proxy=v2)
+    /// published=...,target=...,protocol=...,mode=ingress|host|local, with optional
+    /// host_ip=...,name=...,proxy=v2)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
-    /// Add an HTTP route (format: [http://]HOST[/PATH][:PORT], where PORT is the container port, 80 by default, optionally
-    /// followed by options such as ,protocol=grpc or ,allow=10.0.0.0/8; see 'swarmctl route --help')
+    /// Add an HTTP route (format: [http://]HOST[/PATH][:PORT], where PORT is the container port, 80
+    /// by default, optionally followed by options such as ,protocol=grpc or ,allow=10.0.0.0/8; see
+    /// 'swarmctl route --help')
     #[arg(long, value_name = "ROUTE")]
     route: Vec<String>,
-    /// Mount a secret in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...), or set a
-    /// variable to it (format: source=...,env=...)
+    /// Mount a secret in each task (format: NAME or
+    /// source=...,target=...,uid=...,gid=...,mode=...), or set a variable to it (format:
+    /// source=...,env=...)
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
     /// Mount a config in each task (format: NAME or source=...,target=...,uid=...,gid=...,mode=...)

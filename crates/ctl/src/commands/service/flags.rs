@@ -1,5 +1,5 @@
-//! Options shared by `service create` and `service update`. Each specified option replaces the corresponding part of the
-//! spec. List options differ between the two commands; see `lists`.
+//! Options shared by `service create` and `service update`. Each specified option replaces the
+//! corresponding part of the spec. List options differ between the two commands; see `lists`.
 
 mod auto_update;
 mod autoscale;
@@ -66,9 +66,11 @@ pub struct SharedFlags {
     /// Number of tasks (for a job, the number of completions)
     #[arg(long, value_name = "N")]
     pub replicas: Option<u64>,
-    /// Scale the service based on load (format: min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m], or "off").
-    /// cpu is relative to the task's CPU reservation, or its limit, or one CPU if neither is set. rps is the number of
-    /// requests per second and task on the service's routes. With min=0, the service sleeps after idle without requests
+    /// Scale the service based on load (format:
+    /// min=2,max=10[,cpu=70%][,rps=100][,cooldown=1m][,idle=5m], or "off"). cpu is relative to the
+    /// task's CPU reservation, or its limit, or one CPU if neither is set. rps is the number of
+    /// requests per second and task on the service's routes. With min=0, the service sleeps after
+    /// idle without requests
     #[arg(long, value_name = "RULE", value_parser = autoscale::parse)]
     autoscale: Option<autoscale::AutoscaleRule>,
     #[command(flatten)]
@@ -76,13 +78,13 @@ pub struct SharedFlags {
     /// Per-node limit on the service's tasks (0 = unlimited)
     #[arg(long, value_name = "N")]
     replicas_max_per_node: Option<u64>,
-    /// Never run two instances of a task, even during a network partition. An isolated node stops its task after 15s,
-    /// before the replacement starts
+    /// Never run two instances of a task, even during a network partition. An isolated node stops
+    /// its task after 15s, before the replacement starts
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     singleton: Option<bool>,
-    /// Scheduling priority (default: 0). Higher-priority tasks are scheduled first and can preempt other tasks if enabled
-    /// (see 'swarmctl update --preemption')
+    /// Scheduling priority (default: 0). Higher-priority tasks are scheduled first and can preempt
+    /// other tasks if enabled (see 'swarmctl update --preemption')
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     priority: Option<i32>,
     /// Endpoint mode
@@ -91,7 +93,8 @@ pub struct SharedFlags {
     /// Load balancing policy ("round-robin", "random", "source-hash"; default: round-robin)
     #[arg(long, value_name = "POLICY", value_parser = parse_lb_policy)]
     lb_policy: Option<LbPolicy>,
-    /// Reset TCP connections to the service after this idle time, e.g. 2h30m (0 for the default of 5 days)
+    /// Reset TCP connections to the service after this idle time, e.g. 2h30m (0 for the default of
+    /// 5 days)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     idle_timeout: Option<Duration>,
     /// Log driver
@@ -189,7 +192,8 @@ impl SharedFlags {
         Ok(())
     }
 
-    /// Sets the update and rollback orders that the routes of `spec` imply, unless an option sets them.
+    /// Sets the update and rollback orders that the routes of `spec` imply, unless an option sets
+    /// them.
     pub fn apply_default_order(&self, before: &ServiceSpec, spec: &mut ServiceSpec) {
         let is_explicit =
             [self.update.update_order.is_some(), self.rollback.rollback_order.is_some()];

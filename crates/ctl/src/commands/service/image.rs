@@ -1,4 +1,5 @@
-//! Pins a service image to a digest on creation or image change, so that all nodes run the same image.
+//! Pins a service image to a digest on creation or image change, so that all nodes run the same
+//! image.
 
 use anyhow::Result;
 use swarm_api::mount::Type;
@@ -18,8 +19,8 @@ async fn resolve(client: &Client, image: &str) -> Result<Option<PinnedImage>> {
     resolved.map_err(|error| client.convert_error(error))
 }
 
-/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image and the service
-/// already runs it, returns the service's current pinned image.
+/// Like [`resolve`], but for an update of `service`. If this client is not allowed to use the image
+/// and the service already runs it, returns the service's current pinned image.
 pub async fn resolve_for_update(
     client: &Client,
     service: &str,
@@ -50,8 +51,8 @@ pub fn warn_unpinned(image: &str) {
     ));
 }
 
-/// Pins the image of `spec` and returns whether it was resolved. If not, the default tag is added and the caller should
-/// warn the user.
+/// Pins the image of `spec` and returns whether it was resolved. If not, the default tag is added
+/// and the caller should warn the user.
 pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
     let image = image_mut(spec).clone();
     let pinned = resolve(client, &image).await?;
@@ -62,7 +63,8 @@ pub async fn pin(client: &Client, spec: &mut ServiceSpec) -> Result<bool> {
     Ok(pinned.is_some())
 }
 
-/// Pins the images of the image mounts among `mounts`, and warns about those that cannot be resolved.
+/// Pins the images of the image mounts among `mounts`, and warns about those that cannot be
+/// resolved.
 pub async fn pin_mounts(client: &Client, mounts: &mut [Mount]) -> Result<()> {
     for mount in mounts.iter_mut().filter(|mount| mount.r#type() == Type::Image) {
         let name = ImageRef::parse(&mount.source)?.familiar();

@@ -1,4 +1,5 @@
-//! `swarmctl service logs`: prints the logs of a service or task from all nodes, as complete lines in timestamp order.
+//! `swarmctl service logs`: prints the logs of a service or task from all nodes, as complete lines
+//! in timestamp order.
 //!
 //! `reader` streams and prints the logs (also for `stack logs`), `prefix` formats the task and node
 //! names, and `buffer` reorders the lines.

@@ -13,7 +13,8 @@ use crate::view::progress::{self, TimeoutFlag, WaitOptions};
 
 #[derive(Args, Debug)]
 pub struct RollbackFlags {
-    /// Version to restore, as listed by 'service history' (default: the previous version). The replica count is preserved
+    /// Version to restore, as listed by 'service history' (default: the previous version). The
+    /// replica count is preserved
     #[arg(long, value_name = "VERSION", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
     /// Show task placement and scheduling errors without applying any changes
@@ -48,7 +49,8 @@ impl RollbackFlags {
     }
 }
 
-/// Rolls back to `to_version` and waits for convergence. Version 0 swaps the current and previous specs.
+/// Rolls back to `to_version` and waits for convergence. Version 0 swaps the current and previous
+/// specs.
 pub async fn roll_back(
     client: &Client,
     reference: &str,

@@ -268,7 +268,8 @@ impl AdvancedListFlags {
 }
 
 impl UpdateFlags {
-    /// Applies all options to `spec` except the networks, which must first be resolved to IDs by the manager.
+    /// Applies all options to `spec` except the networks, which must first be resolved to IDs by
+    /// the manager.
     pub fn apply(&self, spec: &mut ServiceSpec) -> Result<()> {
         let before = spec.clone();
         self.lists.apply(spec)?;
@@ -303,7 +304,8 @@ impl UpdateFlags {
             && !self.force
     }
 
-    /// Returns the credentials for the registry of the updated service's images if `--with-registry-auth` is set.
+    /// Returns the credentials for the registry of the updated service's images if
+    /// `--with-registry-auth` is set.
     async fn registry_auth(&self, client: &Client) -> Result<Option<RegistryAuth>> {
         if !self.shared.with_registry_auth {
             return Ok(None);
@@ -435,7 +437,8 @@ impl NetworkChanges {
     }
 }
 
-/// Resolves a network to the ID used in a spec. Predefined networks are not stored and are referenced by name.
+/// Resolves a network to the ID used in a spec. Predefined networks are not stored and are
+/// referenced by name.
 async fn resolve_network_id(client: &Client, network: &str) -> Result<String> {
     if swarm_api::name::is_predefined_network(network) {
         return Ok(network.to_owned());

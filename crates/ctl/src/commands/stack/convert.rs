@@ -1,4 +1,5 @@
-//! `swarmctl stack convert`, a hidden command with which `swarmctl ui` converts untrusted Compose files in a subprocess.
+//! `swarmctl stack convert`, a hidden command with which `swarmctl ui` converts untrusted Compose
+//! files in a subprocess.
 
 use anyhow::Result;
 use clap::Args;

@@ -1,4 +1,5 @@
-//! `swarmctl stack deploy`: converts Compose files to a stack spec, which the managers apply in one transaction.
+//! `swarmctl stack deploy`: converts Compose files to a stack spec, which the managers apply in one
+//! transaction.
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};

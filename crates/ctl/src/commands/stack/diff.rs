@@ -34,7 +34,8 @@ impl DiffFlags {
     }
 }
 
-/// Returns `from`, or else the revision before `to`. If neither is set, returns 0, which selects the managers' default.
+/// Returns `from`, or else the revision before `to`. If neither is set, returns 0, which selects
+/// the managers' default.
 fn base_revision(from: Option<u64>, to: Option<u64>) -> Result<u64> {
     match (from, to) {
         (Some(from), _) => Ok(from),

@@ -37,7 +37,8 @@ pub struct FollowFlags {
     /// File with the host keys of the SSH server, as printed by ssh-keyscan
     #[arg(long, value_name = "FILE")]
     known_hosts: Option<String>,
-    /// File with the CA certificates of the HTTPS server (default: the leader's system certificates)
+    /// File with the CA certificates of the HTTPS server (default: the leader's system
+    /// certificates)
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
     /// Enable the webhook, and authenticate its requests with this secret

@@ -61,8 +61,8 @@ impl LogsFlags {
     }
 }
 
-/// Returns whether to include the logs of `service`. TTY output is not line oriented, so such services are skipped with
-/// a warning unless `include_tty` is set.
+/// Returns whether to include the logs of `service`. TTY output is not line oriented, so such
+/// services are skipped with a warning unless `include_tty` is set.
 fn should_read_logs(service: &Service, include_tty: bool) -> bool {
     let skip = has_tty(service) && !include_tty;
     if skip {

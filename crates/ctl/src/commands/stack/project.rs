@@ -59,7 +59,8 @@ impl ProjectFlags {
     }
 }
 
-/// Converts Compose file arguments to sources. `-` and `<(command)` are read immediately and treated as stdin.
+/// Converts Compose file arguments to sources. `-` and `<(command)` are read immediately and
+/// treated as stdin.
 async fn read_sources(files: &[String]) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for file in files {

@@ -1,5 +1,5 @@
-//! `swarmctl stack rm`: removes all objects of a stack and waits for its tasks to stop. Tasks retain their networks,
-//! secrets and configs until they have stopped.
+//! `swarmctl stack rm`: removes all objects of a stack and waits for its tasks to stop. Tasks
+//! retain their networks, secrets and configs until they have stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +29,8 @@ pub struct RmFlags {
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     detach: Option<bool>,
-    /// Maximum time to wait for the tasks to stop (0s to wait indefinitely; default: the longest stop grace period plus
-    /// 1m)
+    /// Maximum time to wait for the tasks to stop (0s to wait indefinitely; default: the longest
+    /// stop grace period plus 1m)
     #[arg(long, value_name = "DURATION", value_parser = swarm_api::duration::parse)]
     timeout: Option<Duration>,
     /// Stack names

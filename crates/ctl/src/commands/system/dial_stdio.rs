@@ -45,8 +45,9 @@ impl DialStdioFlags {
     }
 }
 
-/// Replaces the process with the same command under sudo, which succeeds if the user may run it without a password.
-/// Returns if sudo cannot be started, or if this process was already started by it.
+/// Replaces the process with the same command under sudo, which succeeds if the user may run it
+/// without a password. Returns if sudo cannot be started, or if this process was already started by
+/// it.
 fn reexec_with_sudo(socket: &Path) {
     let Ok(program) = std::env::current_exe() else { return };
     if !nix::unistd::geteuid().is_root() {

@@ -15,8 +15,8 @@ use crate::client::{Client, call};
 pub struct BackupFlags {
     #[command(flatten)]
     target: TargetFlag,
-    /// Shell command that runs in the task's container and writes a dump into the volume (default: the command in the
-    /// volume's backup policy)
+    /// Shell command that runs in the task's container and writes a dump into the volume (default:
+    /// the command in the volume's backup policy)
     #[arg(long, value_name = "COMMAND")]
     before: Option<String>,
     #[command(flatten)]

@@ -63,7 +63,8 @@ impl BackupsFlags {
     }
 }
 
-/// Converts a backup to a row. The time is exact, so that `volume restore --at` selects this backup with it.
+/// Converts a backup to a row. The time is exact, so that `volume restore --at` selects this backup
+/// with it.
 pub fn row(backup: &Backup, no_trunc: bool) -> Record {
     Record::new()
         .set("ID", if no_trunc { backup.id.as_str() } else { id::short(&backup.id) })

@@ -21,7 +21,8 @@ use crate::{batch, output};
 pub struct InspectFlags {
     #[command(flatten)]
     format: FormatFlags,
-    /// Show the volume as this node reports it, without the cluster state (default: search all nodes)
+    /// Show the volume as this node reports it, without the cluster state (default: search all
+    /// nodes)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Volume names
@@ -37,7 +38,8 @@ impl InspectFlags {
         print(&volumes, errors, &self.format)
     }
 
-    /// Returns the managed volume with this name, or else the volume on the current node, or else on any node.
+    /// Returns the managed volume with this name, or else the volume on the current node, or else
+    /// on any node.
     async fn find(&self, client: &Client, name: &str) -> Result<Value> {
         let engine = Engine::new(client, self.node.as_deref());
         let cluster = match self.node {
@@ -77,7 +79,8 @@ async fn get(engine: &Engine, name: &str) -> Result<Value, EngineError> {
     engine.get(api_path(&["volumes", name], &[])).await
 }
 
-/// Returns the node's document for a managed volume, or the fields that the managers know if the node cannot provide it.
+/// Returns the node's document for a managed volume, or the fields that the managers know if the
+/// node cannot provide it.
 async fn get_managed(engine: &Engine, summary: &VolumeSummary) -> Result<Value> {
     if summary.unavailable_reason.is_empty() && !summary.node_id.is_empty() {
         match get(engine, &summary.name).await {

@@ -13,7 +13,8 @@ use swarm_rpc::{InfoResponse, ListServicesRequest, ListVolumesRequest, LocalStat
 use crate::client::{Client, call};
 use crate::output;
 
-/// Time to wait for a leader before a command continues with the current node only. Covers an election.
+/// Time to wait for a leader before a command continues with the current node only. Covers an
+/// election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Volumes that the managers know.
@@ -31,8 +32,8 @@ pub enum OnWorker {
 }
 
 impl ClusterVolumes {
-    /// Lists the volumes with this name, or all volumes if it is empty. Returns `None` outside a cluster and, with a
-    /// warning, if the managers cannot be queried.
+    /// Lists the volumes with this name, or all volumes if it is empty. Returns `None` outside a
+    /// cluster and, with a warning, if the managers cannot be queried.
     pub async fn fetch(client: &Client, name: &str, on_worker: OnWorker) -> Result<Option<Self>> {
         let current_node = client.info().await?;
         if current_node.state() == LocalState::Inactive {

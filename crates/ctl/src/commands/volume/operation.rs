@@ -1,5 +1,5 @@
-//! Waits for a volume operation and then for the volume's services. The operation is polled by ID, so the wait continues
-//! across leader changes.
+//! Waits for a volume operation and then for the volume's services. The operation is polled by ID,
+//! so the wait continues across leader changes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -50,8 +50,8 @@ pub struct Outcome {
 }
 
 impl DetachFlag {
-    /// Waits for the operation, prints its result with `describe`, and waits for the services that it stopped. Ctrl-C
-    /// interrupts the wait but does not cancel the operation.
+    /// Waits for the operation, prints its result with `describe`, and waits for the services that
+    /// it stopped. Ctrl-C interrupts the wait but does not cancel the operation.
     pub async fn wait(
         &self,
         client: &Client,
@@ -86,7 +86,8 @@ impl DetachFlag {
     }
 }
 
-/// Shows the progress until the operation has succeeded for all volumes. Fails if it fails or is canceled.
+/// Shows the progress until the operation has succeeded for all volumes. Fails if it fails or is
+/// canceled.
 async fn poll_until_ended(client: &Client, names: &[String], id: &str) -> Result<Outcome> {
     let mut display = StatusLines::new();
     loop {
@@ -156,7 +157,8 @@ async fn wait_for_services(client: &Client, names: Vec<String>) -> Result<()> {
     result.await.context("the operation succeeded, but a service did not converge")
 }
 
-/// Returns the condition under which the service is running again. Jobs and paused updates may never converge.
+/// Returns the condition under which the service is running again. Jobs and paused updates may
+/// never converge.
 fn wait_target(service: &Service) -> Option<WaitTarget> {
     if service.is_job() || service.is_update_paused() {
         return None;

@@ -20,13 +20,15 @@ pub struct RestoreFlags {
     /// Volume to create or replace (default: the volume that was backed up)
     #[arg(long, value_name = "VOLUME", value_parser = NonEmptyStringValueParser::new())]
     to: Option<String>,
-    /// Restore the latest backup created at or before a timestamp (e.g., 2026-01-02T15:04:05Z) or relative time (e.g., 24h)
+    /// Restore the latest backup created at or before a timestamp (e.g., 2026-01-02T15:04:05Z) or
+    /// relative time (e.g., 24h)
     #[arg(long, value_name = "TIME", conflicts_with = "backup")]
     at: Option<String>,
     /// ID of the backup to restore (default: the latest backup)
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     backup: Option<String>,
-    /// Node to restore to (default: the volume's node if it is ready, or a node on which its services can run)
+    /// Node to restore to (default: the volume's node if it is ready, or a node on which its
+    /// services can run)
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Replace the volume specified with --to if it exists

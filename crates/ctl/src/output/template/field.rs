@@ -1,5 +1,5 @@
-//! Field lookup. Fields that Docker omits when empty resolve to their zero value, and user-defined keys may be absent.
-//! Any other unknown field is an error that lists the available fields.
+//! Field lookup. Fields that Docker omits when empty resolve to their zero value, and user-defined
+//! keys may be absent. Any other unknown field is an error that lists the available fields.
 
 use std::sync::Arc;
 
@@ -69,7 +69,8 @@ pub fn lookup(object: &Value, parent: &str, name: &str, kind: DataKind) -> Resul
         // User-defined keys must match exactly.
         Value::Map(_) if MAP_FIELDS.contains(&parent) => return Ok(Value::Nil),
         Value::Map(fields) => {
-            // Go field names and JSON keys differ only in case, e.g. ID and Id, APIVersion and ApiVersion.
+            // Go field names and JSON keys differ only in case, e.g. ID and Id, APIVersion and
+            // ApiVersion.
             if starts_with_uppercase(name)
                 && let Some((_, value)) =
                     fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))

@@ -74,8 +74,8 @@ impl Screen {
         Ok(self.lines.update(&messages, lines)?)
     }
 
-    /// Returns the comparison of a canary release. The figures change every second, so without a terminal they are printed
-    /// only when a verdict changes.
+    /// Returns the comparison of a canary release. The figures change every second, so without a
+    /// terminal they are printed only when a verdict changes.
     fn canary_lines(
         &mut self,
         service: &ServiceView<'_>,
@@ -102,8 +102,8 @@ impl Screen {
         lines
     }
 
-    /// Returns the messages that have not been printed yet. A finished service retains its final messages, which are
-    /// printed only once.
+    /// Returns the messages that have not been printed yet. A finished service retains its final
+    /// messages, which are printed only once.
     fn new_messages(&mut self, services: &[ServiceView<'_>]) -> Vec<String> {
         let mut messages = Vec::new();
         for ServiceView { name, progress } in services {

@@ -41,7 +41,8 @@ fn invalid_mode(text: &str) -> Error {
     Error::invalid(format!("invalid mode: {text}"))
 }
 
-/// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a slash is a host path; any other source is a volume name.
+/// Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a slash is a host path; any other
+/// source is a volume name.
 pub(super) fn parse(text: &str, volume_driver: &str) -> Result<Mount> {
     let invalid_spec = format!("invalid volume specification: '{text}'");
     let (source, target, mode_text) = match text.split(':').collect::<Vec<_>>()[..] {

@@ -41,8 +41,8 @@ impl OutputFormatter {
         }
     }
 
-    /// Decodes output as UTF-8, buffering an incomplete trailing character until the next call. `stream` is 0 for stdout
-    /// and 1 for stderr.
+    /// Decodes output as UTF-8, buffering an incomplete trailing character until the next call.
+    /// `stream` is 0 for stdout and 1 for stderr.
     fn decode(&mut self, stream: usize, bytes: &[u8]) -> String {
         let mut buffer = std::mem::take(&mut self.incomplete_utf8[stream]);
         buffer.extend_from_slice(bytes);

@@ -25,7 +25,8 @@ use crate::registry_auth;
 use crate::routes::containers::resolve_network;
 use crate::routes::images::platform_param;
 
-/// Header with build secrets: a base64-encoded JSON object that maps secret IDs to base64-encoded values.
+/// Header with build secrets: a base64-encoded JSON object that maps secret IDs to base64-encoded
+/// values.
 const SECRETS_HEADER: &str = "x-build-secrets";
 
 /// Resource limits for build containers, as pairs of query parameter and `HostConfig` key.
@@ -127,7 +128,8 @@ pub fn is_version_2(query: &Query) -> bool {
     query.get("version") == "2"
 }
 
-/// Parses `version`, `rm` and `forcerm`. `dialect=buildkit` is an extension that combines BuildKit's rules with text output.
+/// Parses `version`, `rm` and `forcerm`. `dialect=buildkit` is an extension that combines
+/// BuildKit's rules with text output.
 fn parse_dialect(query: &Query) -> Result<Dialect> {
     match (query.get("version"), query.get("dialect")) {
         ("2", _) | ("" | "1", "buildkit") => Ok(Dialect::BuildKit),
@@ -148,7 +150,8 @@ fn dockerfile_path(query: &Query) -> String {
     }
 }
 
-/// Returns the names for the image. Fails if one is invalid, so that the build does not run in vain.
+/// Returns the names for the image. Fails if one is invalid, so that the build does not run in
+/// vain.
 fn tags(query: &Query) -> Result<Vec<String>> {
     let mut tags = Vec::new();
     for tag in query.get_all("t").into_iter().filter(|tag| !tag.is_empty()) {
@@ -166,8 +169,8 @@ fn parse_entitlements(query: &Query) -> Result<Vec<Entitlement>> {
     granted.map(|parsed| parsed.map_err(|error| Error::invalid(error.to_string()))).collect()
 }
 
-/// Parses the secrets for `RUN --mount=type=secret`. The header is an extension, because Docker clients cannot
-/// send secrets to this endpoint.
+/// Parses the secrets for `RUN --mount=type=secret`. The header is an extension, because Docker
+/// clients cannot send secrets to this endpoint.
 fn parse_secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
     let Some(header) = headers.get(SECRETS_HEADER) else { return Ok(BTreeMap::new()) };
     let invalid =
@@ -183,7 +186,8 @@ fn parse_secrets(headers: &HeaderMap) -> Result<BTreeMap<String, Zeroizing<Vec<u
     Ok(secrets)
 }
 
-/// Parses the restriction that the deployment pipeline requests for the Dockerfile of a stack. The header is an extension.
+/// Parses the restriction that the deployment pipeline requests for the Dockerfile of a stack. The
+/// header is an extension.
 fn parse_restriction(headers: &HeaderMap) -> Result<Option<StackRestriction>> {
     let Some(header) = headers.get(RESTRICTION_HEADER) else { return Ok(None) };
     let json = URL_SAFE.decode(header).unwrap_or_default();
@@ -247,7 +251,8 @@ fn json_param(query: &Query, name: &str) -> Result<Value> {
     }
 }
 
-/// Parses a query parameter as a JSON object of strings, and returns the keys with null values separately.
+/// Parses a query parameter as a JSON object of strings, and returns the keys with null values
+/// separately.
 fn map_param(query: &Query, name: &str) -> Result<(BTreeMap<String, String>, Vec<String>)> {
     let values: Option<BTreeMap<String, Option<String>>> =
         serde_json::from_value(json_param(query, name)?)

@@ -20,7 +20,8 @@ use crate::routes::images::json_progress::ProgressWriter;
 
 /// Number of status messages buffered for a slow client.
 const TRACE_QUEUE_SIZE: usize = 64;
-/// Values of `remote` that select the client's session, or a second request, as the source of the context.
+/// Values of `remote` that select the client's session, or a second request, as the source of the
+/// context.
 const SESSION_REMOTE: &str = "client-session";
 const UPLOAD_REMOTE: &str = "upload-request";
 /// Prefix of the build ID in that second request.

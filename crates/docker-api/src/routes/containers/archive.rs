@@ -1,4 +1,5 @@
-//! Copies files to and from running or stopped containers as tar archives, and lists filesystem changes.
+//! Copies files to and from running or stopped containers as tar archives, and lists filesystem
+//! changes.
 
 use std::io;
 use std::path::PathBuf;
@@ -29,7 +30,8 @@ use crate::routes::images::upload;
 
 /// Response header with the metadata of the requested path.
 const PATH_STAT_HEADER: HeaderName = HeaderName::from_static("x-docker-container-path-stat");
-/// Maps stat(2) file types to Go `FileMode` bits: directory, symlink, block device, FIFO, socket and character device.
+/// Maps stat(2) file types to Go `FileMode` bits: directory, symlink, block device, FIFO, socket
+/// and character device.
 const GO_FILE_TYPE_BITS: [(u32, u32); 6] = [
     (0o040_000, 1 << 31),
     (0o120_000, 1 << 27),
@@ -48,7 +50,8 @@ fn selects_content(path: &str) -> bool {
     path.trim_end_matches('/').rsplit('/').next() == Some(".")
 }
 
-/// Cleans a requested path. A trailing slash is kept, because it follows a symlink and requires a directory.
+/// Cleans a requested path. A trailing slash is kept, because it follows a symlink and requires a
+/// directory.
 fn container_path(path: &str) -> PathBuf {
     let cleaned = clean_path(path);
     if path.ends_with('/') || selects_content(path) { cleaned.join("") } else { cleaned }
@@ -127,7 +130,8 @@ pub async fn head_archive(
     Ok([(PATH_STAT_HEADER, encode_stat(&info))].into_response())
 }
 
-/// `GET /containers/{id}/archive`: returns a file or directory as a tar archive rooted at its base name.
+/// `GET /containers/{id}/archive`: returns a file or directory as a tar archive rooted at its base
+/// name.
 pub async fn get_archive(
     State(api): State<Api>,
     Path(id): Path<String>,
@@ -172,7 +176,8 @@ async fn stream_archive(api: &Api, id: &str, action: FileAction) -> Result<Body>
         match next_chunk(&mut session).await {
             Ok(bytes) => bytes.map(|bytes| (Ok(bytes), Some(session))),
             Err(error) => {
-                // The headers are already sent, so aborting the body is the only remaining error signal.
+                // The headers are already sent, so aborting the body is the only remaining error
+                // signal.
                 tracing::warn!(%error, "failed to copy files from container");
                 Some((Err(error), None))
             }

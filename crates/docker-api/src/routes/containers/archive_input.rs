@@ -1,4 +1,5 @@
-//! Sends an uploaded archive to the helper that extracts it in a container. The helper only reads uncompressed archives.
+//! Sends an uploaded archive to the helper that extracts it in a container. The helper only reads
+//! uncompressed archives.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,5 @@
-//! `POST /containers/{id}/attach`: streams a container's logs and live output, and forwards its stdin.
+//! `POST /containers/{id}/attach`: streams a container's logs and live output, and forwards its
+//! stdin.
 
 mod session;
 pub mod websocket;
@@ -96,8 +97,8 @@ async fn try_attach(
     }))
 }
 
-/// Opens the requested output. Must be called before responding, because the client may start the container as soon as it
-/// receives the response.
+/// Opens the requested output. Must be called before responding, because the client may start the
+/// container as soon as it receives the response.
 async fn open_sources(
     api: &Api,
     container: &ContainerState,

@@ -1,4 +1,5 @@
-//! `Config` in inspect responses: the container's settings merged with its image's. It is a valid create request.
+//! `Config` in inspect responses: the container's settings merged with its image's. It is a valid
+//! create request.
 
 use std::collections::HashSet;
 
@@ -54,7 +55,8 @@ pub fn config(
     }
 }
 
-/// Returns the entrypoint. A cleared one is an empty list, because `None` selects the image's in a create request.
+/// Returns the entrypoint. A cleared one is an empty list, because `None` selects the image's in a
+/// create request.
 fn entrypoint(spec: &ContainerSpec, image: &ImageConfig) -> Option<Vec<String>> {
     let entrypoint = spec.entrypoint.as_ref().unwrap_or(&image.entrypoint);
     (!entrypoint.is_empty() || !image.entrypoint.is_empty()).then(|| entrypoint.clone())
@@ -69,7 +71,8 @@ fn healthcheck(container: &ContainerState, image: &ImageConfig) -> Option<Health
     }
 }
 
-/// Merges the container's environment with the image's. A name without a value unsets the image's variable.
+/// Merges the container's environment with the image's. A name without a value unsets the image's
+/// variable.
 fn merge_env(spec: &ContainerSpec, image_env: &[String]) -> Vec<String> {
     let overridden: HashSet<&str> = spec.env.iter().map(|entry| variable_name(entry)).collect();
     let inherited = image_env.iter().filter(|entry| !overridden.contains(variable_name(entry)));

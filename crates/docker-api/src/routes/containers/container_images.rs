@@ -1,4 +1,5 @@
-//! Image lookups for container lists: the `ancestor` filter, and tags that have moved to another image.
+//! Image lookups for container lists: the `ancestor` filter, and tags that have moved to another
+//! image.
 
 use std::collections::{HashMap, HashSet};
 

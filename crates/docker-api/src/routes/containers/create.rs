@@ -87,7 +87,8 @@ fn create_error(error: ContainersError, image: &str) -> Error {
         ContainersError::Engine(
             EngineError::ImageNotFound(_) | EngineError::Image(ImageError::NotFound(_)),
         ) => Error::not_found(format!("No such image: {image}")),
-        // Docker's message has no details for references in lowercase, and clients compare it exactly.
+        // Docker's message has no details for references in lowercase, and clients compare it
+        // exactly.
         ContainersError::Engine(EngineError::Image(ImageError::InvalidReference { .. }))
             if !image.contains(char::is_uppercase) =>
         {
@@ -97,8 +98,9 @@ fn create_error(error: ContainersError, image: &str) -> Error {
     }
 }
 
-/// Fails with 404 if the local image does not match the requested platform, so that the client pulls the correct image.
-/// If no platform is requested, returns a warning for an image that this host cannot run natively.
+/// Fails with 404 if the local image does not match the requested platform, so that the client
+/// pulls the correct image. If no platform is requested, returns a warning for an image that this
+/// host cannot run natively.
 async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Option<String>> {
     let requested = images::platform_param(query)?;
     // A missing image is reported when the container is created.
@@ -118,7 +120,8 @@ async fn check_platform(api: &Api, query: &Query, reference: &str) -> Result<Opt
     )))
 }
 
-/// Returns a warning for each chain of the host's firewall that drops the traffic to the container's published ports.
+/// Returns a warning for each chain of the host's firewall that drops the traffic to the
+/// container's published ports.
 async fn firewall_warnings(api: &Api, settings: &ContainerSettings) -> Vec<String> {
     if settings.network == NetworkMode::Host || (settings.ports.is_empty() && !settings.publish_all)
     {
@@ -185,8 +188,8 @@ fn check_endpoint_count(version: Version, body: &Fields) -> Result<()> {
     )))
 }
 
-/// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An unknown reference is
-/// returned unchanged and resolved when the container starts.
+/// Resolves `reference` to the ID of a local network or the name of a swarm-scoped network. An
+/// unknown reference is returned unchanged and resolved when the container starts.
 pub async fn resolve_network(api: &Api, reference: String) -> Result<String> {
     if reference == swarm_sandbox::network::DEFAULT_NETWORK_NAME {
         return Ok(api.containers().default_network().await?.id);

@@ -42,8 +42,8 @@ impl Endpoint {
         })
     }
 
-    /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an address, the endpoint is
-    /// inactive and its ID is cleared.
+    /// Sets the current IPv4 address and prefix length, and derives the MAC address. Without an
+    /// address, the endpoint is inactive and its ID is cleared.
     pub fn with_ipv4(mut self, address: Option<Ipv4Addr>, prefix: Option<u8>) -> Self {
         self.0.ip_prefix_len = prefix.unwrap_or(0);
         match address {

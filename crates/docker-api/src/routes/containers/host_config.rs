@@ -15,7 +15,8 @@ use crate::container_spec::{DEFAULT_RUNTIME, block_io, namespaces};
 /// Keys that Docker omits unless they are set.
 const OPTIONAL_KEYS: [&str; 3] = ["Init", "Mounts", "Tmpfs"];
 
-/// Keys other than the resource limits that report the effective value instead of the requested value.
+/// Keys other than the resource limits that report the effective value instead of the requested
+/// value.
 const EFFECTIVE_KEYS: &[&str] = &[
     "BlkioDeviceReadBps",
     "BlkioDeviceReadIOps",
@@ -35,7 +36,8 @@ const EFFECTIVE_KEYS: &[&str] = &[
     "Ulimits",
 ];
 
-/// Returns the container's `HostConfig`, with the values of the create request as the client sent them.
+/// Returns the container's `HostConfig`, with the values of the create request as the client sent
+/// them.
 pub fn host_config(container: &ContainerState, task: Option<&Task>) -> Value {
     let settings = ContainerSettings::from_container(container);
     let mut effective = effective_config(container, &settings);
@@ -69,7 +71,8 @@ fn requested_value<'a>(settings: &'a ContainerSettings, key: &str) -> Option<&'a
     (!value.is_null() && *value != "").then_some(value)
 }
 
-/// Adds `label=disable` to `SecurityOpt`, as Docker does for a container with host access that has no label option.
+/// Adds `label=disable` to `SecurityOpt`, as Docker does for a container with host access that has
+/// no label option.
 fn add_disabled_label(config: &mut Map<String, Value>, spec: &ContainerSpec) {
     let has_host_access = spec.privileged || spec.pid == Sharing::Host || spec.ipc == Sharing::Host;
     if !has_host_access {

@@ -19,7 +19,8 @@ use super::network_settings::NetworkState;
 use super::size::Size;
 use crate::api::Api;
 
-/// Summarizes `container` at time `now`, in Unix nanoseconds. `size` is `None` if the size was not measured.
+/// Summarizes `container` at time `now`, in Unix nanoseconds. `size` is `None` if the size was not
+/// measured.
 pub fn summary(
     api: &Api,
     container: &ContainerState,
@@ -164,7 +165,8 @@ fn file_path(container: &ContainerState, name: &str) -> String {
     container.plan().dir.join(name).to_string_lossy().into_owned()
 }
 
-/// Returns the name of the AppArmor profile, which is `unconfined` only if the request specified that.
+/// Returns the name of the AppArmor profile, which is `unconfined` only if the request specified
+/// that.
 fn apparmor_profile(container: &ContainerState) -> String {
     let options =
         ContainerSettings::stored_request(container)["HostConfig"]["SecurityOpt"].as_array();
@@ -190,7 +192,8 @@ fn state(container: &ContainerState, state_name: &str) -> State {
     };
     let is_running = container.phase == Phase::Running;
 
-    // A task has its process and cgroup while it waits for its start. cAdvisor inspects it once, when the cgroup appears.
+    // A task has its process and cgroup while it waits for its start. cAdvisor inspects it once,
+    // when the cgroup appears.
     let has_process = is_running
         || (container.task_labels().is_some() && exit.is_none() && container.pid.is_some());
 
@@ -235,7 +238,8 @@ fn health(container: &ContainerState) -> Option<Health> {
     })
 }
 
-/// Builds `NetworkSettings`. The top-level fields duplicate the default bridge endpoint for older clients.
+/// Builds `NetworkSettings`. The top-level fields duplicate the default bridge endpoint for older
+/// clients.
 fn network_settings(container: &ContainerState, net_state: &NetworkState) -> NetworkSettings {
     let networks = net_state.networks(container).into_settings();
     let bridge = networks.get("bridge").cloned().unwrap_or_default();

@@ -225,7 +225,8 @@ fn parse_dimension(text: &str, name: &str) -> Result<u16> {
     Err(Error::invalid(format!("invalid resize {name} \"{text}\": {reason}")))
 }
 
-/// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the owning container.
+/// `DELETE /containers/{id}/{alias}`: removes a link. Link names are prefixed with the name of the
+/// owning container.
 pub async fn remove_link(
     State(api): State<Api>,
     Path(name): Path<String>,

@@ -1,5 +1,5 @@
-//! Validates resource limits against the host. As in Docker, invalid limits are rejected, and limits that the kernel
-//! does not support are discarded with a warning.
+//! Validates resource limits against the host. As in Docker, invalid limits are rejected, and
+//! limits that the kernel does not support are discarded with a warning.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -80,7 +80,8 @@ fn validate_memory_nodes(limits: &Resources) -> Result<()> {
     validate_cpuset(text, online.as_deref().map_or("0", str::trim), "mems", "memory nodes")
 }
 
-/// Validates that the list `text` is a subset of `online`. `setting` and `noun` are used in the error messages.
+/// Validates that the list `text` is a subset of `online`. `setting` and `noun` are used in the
+/// error messages.
 fn validate_cpuset(text: &str, online: &str, setting: &str, noun: &str) -> Result<()> {
     let Some(requested) = parse_cpuset(text) else {
         return Err(Error::invalid(format!("Invalid value {text} for cpuset {setting}")));

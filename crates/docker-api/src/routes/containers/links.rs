@@ -1,4 +1,5 @@
-//! Legacy link names of the form `/CONTAINER/ALIAS`, which Docker treats as additional names of the link's target.
+//! Legacy link names of the form `/CONTAINER/ALIAS`, which Docker treats as additional names of the
+//! link's target.
 
 use std::collections::HashMap;
 
@@ -35,7 +36,8 @@ pub fn find_target(api: &Api, name: &str) -> Option<ContainerState> {
     links.into_iter().find(|(_, other)| other == alias).map(|(target, _)| target)
 }
 
-/// Returns `HostConfig.Links` with the current container names, or `None` if the request's value applies.
+/// Returns `HostConfig.Links` with the current container names, or `None` if the request's value
+/// applies.
 pub fn host_config_links(api: &Api, parent: &ContainerState) -> Option<Vec<String>> {
     if parent.owner() != Owner::User {
         return None;

@@ -1,4 +1,5 @@
-//! The parts of a container's mounts that depend on the node, and their representation in responses.
+//! The parts of a container's mounts that depend on the node, and their representation in
+//! responses.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -61,7 +62,8 @@ fn inherit(mut mount: Mount, force_read_only: bool) -> Mount {
     mount
 }
 
-/// Makes a bind mount of the daemon's state follow the host's mounts. A private copy would keep removed volumes mounted.
+/// Makes a bind mount of the daemon's state follow the host's mounts. A private copy would keep
+/// removed volumes mounted.
 fn require_propagation(state_dir: &Path, mount: &mut Mount) -> Result<()> {
     let MountKind::Bind { source, propagation, .. } = &mut mount.kind else { return Ok(()) };
     if !docker_root::overlaps(source, state_dir) {
@@ -83,7 +85,8 @@ fn require_propagation(state_dir: &Path, mount: &mut Mount) -> Result<()> {
     )))
 }
 
-/// Redirects a mount of Docker's socket to this daemon, unless the daemon restricts that path to read-only access.
+/// Redirects a mount of Docker's socket to this daemon, unless the daemon restricts that path to
+/// read-only access.
 fn redirect_socket(system: &SystemInfo, mount: &mut Mount) {
     let MountKind::Bind { source, .. } = &mut mount.kind else { return };
     if !is_docker_socket(source) {

@@ -1,4 +1,5 @@
-//! Network fields of an inspect response that depend on other containers, the data plane or the API version.
+//! Network fields of an inspect response that depend on other containers, the data plane or the API
+//! version.
 
 use serde_json::json;
 use swarm_api::name::is_predefined_network;

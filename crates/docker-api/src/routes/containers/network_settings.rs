@@ -1,5 +1,5 @@
-//! Container networks and ports. Task containers use the local agent's state, and standalone containers use their stored
-//! settings.
+//! Container networks and ports. Task containers use the local agent's state, and standalone
+//! containers use their stored settings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -27,14 +27,16 @@ pub fn is_task(container: &ContainerState) -> bool {
     container.task_labels().is_some_and(|labels| labels.contains_key(TASK_LABEL))
 }
 
-/// Snapshot of the node state needed to describe containers: tasks, networks, exposed image ports and pending restarts.
+/// Snapshot of the node state needed to describe containers: tasks, networks, exposed image ports
+/// and pending restarts.
 #[derive(Debug, Default)]
 pub struct NetworkState {
     tasks: HashMap<String, Arc<Task>>,
     swarm_networks: HashMap<String, Network>,
     /// Node-local networks.
     local_networks: HashMap<String, LocalNetwork>,
-    /// Instances of the networks that are configured per node, keyed by the ID of the swarm-scoped network.
+    /// Instances of the networks that are configured per node, keyed by the ID of the swarm-scoped
+    /// network.
     instances: HashMap<String, LocalNetwork>,
     /// Endpoints of tasks on the `bridge` network, keyed by container ID.
     task_endpoints: HashMap<String, EndpointConfig>,
@@ -247,7 +249,8 @@ impl NetworkState {
         ports
     }
 
-    /// Returns `Ports` for a list entry, including unpublished ports. Empty unless the container is running.
+    /// Returns `Ports` for a list entry, including unpublished ports. Empty unless the container is
+    /// running.
     pub fn summary_ports(&self, container: &ContainerState) -> Vec<Port> {
         if container.phase != Phase::Running {
             return Vec::new();

@@ -1,5 +1,6 @@
-//! `POST /containers/{id}/port-forward?port=N`: connects to a port inside a container. This endpoint is an extension of
-//! the Docker API, which `swarmctl` calls once per forwarded connection.
+//! `POST /containers/{id}/port-forward?port=N`: connects to a port inside a container. This
+//! endpoint is an extension of the Docker API, which `swarmctl` calls once per forwarded
+//! connection.
 
 use axum::extract::{Request, State};
 use axum::response::Response;

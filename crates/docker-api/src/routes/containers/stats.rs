@@ -35,8 +35,8 @@ use crate::route::Path;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for `ps`, long enough for a busy host.
 const PS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Unassigned UID for running `ps`, so that it cannot read process environments regardless of its arguments.
-/// Environments may contain secrets, and read-only clients can call this endpoint.
+/// Unassigned UID for running `ps`, so that it cannot read process environments regardless of its
+/// arguments. Environments may contain secrets, and read-only clients can call this endpoint.
 const UNUSED_UID: u32 = u32::MAX - 1;
 /// The kernel reports host CPU time in ticks of 1/100 second.
 const NANOS_PER_TICK: u64 = 10_000_000;
@@ -161,8 +161,8 @@ impl Sample {
     }
 }
 
-/// Returns the total host CPU time in nanoseconds. The first line of `/proc/stat` has the user, nice, system, idle and
-/// other times, summed over all CPUs.
+/// Returns the total host CPU time in nanoseconds. The first line of `/proc/stat` has the user,
+/// nice, system, idle and other times, summed over all CPUs.
 fn parse_host_cpu(stat: &str) -> u64 {
     let line = stat.lines().next().unwrap_or_default();
     let numbers = line.split_whitespace().skip(1).take(8);
@@ -224,8 +224,8 @@ pub async fn top(
         args => args,
     };
 
-    // Output rows are filtered by the column titled PID. Giving that title to another column (`-o uid=PID`) would reveal
-    // processes outside the container.
+    // Output rows are filtered by the column titled PID. Giving that title to another column
+    // (`-o uid=PID`) would reveal processes outside the container.
     if api.is_restricted() && args.contains('=') {
         let message = "only admins can rename columns in ps_args";
         return Err(Error::new(StatusCode::FORBIDDEN, message));

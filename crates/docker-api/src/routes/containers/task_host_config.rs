@@ -8,7 +8,8 @@ use swarm_docker_types::spec::mount::Mount;
 use swarm_docker_types::wire::Mirror;
 use swarm_engine::{ContainerSpec, MountKind};
 
-/// Adds the settings that come from the service spec. `task` is `None` if the task is no longer assigned to this node.
+/// Adds the settings that come from the service spec. `task` is `None` if the task is no longer
+/// assigned to this node.
 pub fn apply(config: &mut HostConfig, spec: &ContainerSpec, task: Option<&Task>) {
     let hosts = spec.hosts.iter().map(|(address, name)| format!("{name}:{address}"));
     config.extra_hosts = non_empty::<Vec<_>>(hosts.collect());
@@ -27,7 +28,8 @@ pub fn apply(config: &mut HostConfig, spec: &ContainerSpec, task: Option<&Task>)
     }
 }
 
-/// Converts a mount of the service. The name of a volume can be a template, so it is taken from the container.
+/// Converts a mount of the service. The name of a volume can be a template, so it is taken from the
+/// container.
 fn mount(requested: &swarm_api::Mount, spec: &ContainerSpec) -> Mount {
     let mut mount = requested.clone();
     let actual = spec.mounts.iter().find(|actual| actual.target.as_os_str() == &*requested.target);

@@ -75,7 +75,8 @@ async fn wait_for_exit(mut session: Session, exec: Arc<Exec>) {
     exec.mark_exited(code);
 }
 
-/// Starts the command and attaches to its streams. Without a connection upgrade, the client receives only the output.
+/// Starts the command and attaches to its streams. Without a connection upgrade, the client
+/// receives only the output.
 pub async fn start_attached(
     api: &Api,
     exec: Arc<Exec>,
@@ -103,8 +104,8 @@ pub async fn start_attached(
 
     let api = api.clone();
     let mut guard = UpgradeGuard(Some(exec));
-    // The Docker SDK for Python drops data that arrives together with the response headers, so start the command only
-    // after the headers are sent.
+    // The Docker SDK for Python drops data that arrives together with the response headers, so
+    // start the command only after the headers are sent.
     Ok(upgrade.accept_raw_stream(format.content_type(), move |client| async move {
         let Some(exec) = guard.0.take() else { return };
         match open_session(&api, &exec, size, !has_attached_streams(&exec)).await {
@@ -137,7 +138,8 @@ fn has_attached_streams(exec: &Exec) -> bool {
     exec.config.stdout || exec.config.stderr || exec.config.stdin
 }
 
-/// Guard for a started exec that is waiting for the connection upgrade. Marks the exec as exited if the upgrade never completes.
+/// Guard for a started exec that is waiting for the connection upgrade. Marks the exec as exited if
+/// the upgrade never completes.
 struct UpgradeGuard(Option<Arc<Exec>>);
 
 impl Drop for UpgradeGuard {
@@ -148,8 +150,8 @@ impl Drop for UpgradeGuard {
     }
 }
 
-/// Formats a start error as output, with the prefix that tools match on. Clients print the stream and then read the exit
-/// code, whereas an HTTP error would abort them.
+/// Formats a start error as output, with the prefix that tools match on. Clients print the stream
+/// and then read the exit code, whereas an HTTP error would abort them.
 fn error_frame(format: LogFormat, error: &EngineError) -> Vec<u8> {
     let message = format!("OCI runtime exec failed: {}\r\n", error.short_message());
     let mut frame = Vec::new();
@@ -171,7 +173,8 @@ struct ExecOutput {
 }
 
 impl ExecOutput {
-    /// Returns the next frame, or `None` after the process has exited and its exit code is recorded.
+    /// Returns the next frame, or `None` after the process has exited and its exit code is
+    /// recorded.
     async fn next_frame(&mut self) -> Option<Bytes> {
         loop {
             let (stream, bytes) = match self.session.next().await {
@@ -234,12 +237,13 @@ async fn forward_streams(client: TokioIo<Upgraded>, mut output: ExecOutput, inpu
 
     let _ = writer.shutdown().await;
     drop(output);
-    // Closing a socket with unread input resets the connection, which fails the client and can discard the end of the output.
+    // Closing a socket with unread input resets the connection, which fails the client and can
+    // discard the end of the output.
     let _ = timeout(LINGER_TIMEOUT, input_task).await;
 }
 
-/// Forwards the client's input. EOF closes only stdin, because clients without input send EOF immediately. A read error,
-/// before or after EOF, cancels `disconnected`.
+/// Forwards the client's input. EOF closes only stdin, because clients without input send EOF
+/// immediately. A read error, before or after EOF, cancels `disconnected`.
 async fn forward_input(
     mut reader: ReadHalf<TokioIo<Upgraded>>,
     input: SessionInput,
@@ -258,7 +262,8 @@ async fn forward_input(
                     input.close();
                     continue;
                 }
-                // This is the second EOF. Most transports cannot report a disconnect after a half-close, so stop reading.
+                // This is the second EOF. Most transports cannot report a disconnect after a
+                // half-close, so stop reading.
                 None => return,
             },
             Ok(count) => &buffer[..count],

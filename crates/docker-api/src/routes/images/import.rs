@@ -28,7 +28,8 @@ pub async fn import(api: &Api, query: &Query, body: Body) -> Result<Response> {
         let image = match url {
             Some(url) => images.import_url(&url, new_image?).await?,
             None => {
-                // Read the body even if the options are invalid: most clients read the response only after the upload.
+                // Read the body even if the options are invalid: most clients read the response
+                // only after the upload.
                 let import = async |archive| {
                     Ok::<_, Error>(images.import_stream(archive, new_image?).await?)
                 };
@@ -66,7 +67,8 @@ fn parse_options(query: &Query) -> Result<NewImage> {
     Ok(new_image)
 }
 
-/// Removes the credentials and the query from a URL, because viewers can read the comment of an image.
+/// Removes the credentials and the query from a URL, because viewers can read the comment of an
+/// image.
 fn without_secrets(url: &str) -> String {
     let url = url.split('?').next().unwrap_or_default();
     let authority_start = url.find("://").map_or(0, |index| index + "://".len());

@@ -1,5 +1,5 @@
-//! Streams the progress of long-running operations as newline-delimited JSON. An error before the first line sets the
-//! HTTP status; a later error is sent as the last line.
+//! Streams the progress of long-running operations as newline-delimited JSON. An error before the
+//! first line sets the HTTP status; a later error is sent as the last line.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use crate::audit::StreamStatus;
 use crate::error::{Error, Result};
 use crate::list::json_line;
 
-/// Number of lines buffered for a slow client. When the queue is full, progress updates are dropped and other lines wait.
+/// Number of lines buffered for a slow client. When the queue is full, progress updates are dropped
+/// and other lines wait.
 const QUEUE_SIZE: usize = 1024;
 /// Minimum interval between progress updates for the same ID.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,7 +46,8 @@ pub struct ProgressWriter {
 }
 
 impl ProgressWriter {
-    /// Sends the last line of a failed operation. The response status remains 200; `status` is recorded in the audit log.
+    /// Sends the last line of a failed operation. The response status remains 200; `status` is
+    /// recorded in the audit log.
     pub async fn send_failure(&self, status: StatusCode, line: ProgressMessage) {
         self.audit_status.set(status);
         self.send(line).await;
@@ -104,8 +106,8 @@ fn format_bar(current: u64, total: u64) -> String {
     format!("[{bar}>{padding}]  {}/{}", format_decimal(current), format_decimal(total))
 }
 
-/// Runs `operation` and streams its progress as the response. The operation is aborted when the response is dropped, for
-/// example if the client disconnects.
+/// Runs `operation` and streams its progress as the response. The operation is aborted when the
+/// response is dropped, for example if the client disconnects.
 pub async fn respond<F>(api: &Api, operation: impl FnOnce(ProgressWriter) -> F) -> Result<Response>
 where
     F: Future<Output = Result<()>> + Send + 'static,

@@ -66,7 +66,8 @@ pub async fn list(
     Ok(Json(entries))
 }
 
-/// Returns the exclusive bounds on the creation time in nanoseconds. An image without a creation time sets no bound.
+/// Returns the exclusive bounds on the creation time in nanoseconds. An image without a creation
+/// time sets no bound.
 async fn time_range(api: &Api, filters: &FilterSet) -> Result<(i64, i64)> {
     let mut since = i64::MIN;
     let mut before = i64::MAX;
@@ -107,7 +108,8 @@ fn compile_globs(values: &[String]) -> Vec<(&str, Option<Glob>)> {
     values.iter().map(|value| (value.as_str(), Glob::parse_path_pattern(value).ok())).collect()
 }
 
-/// Returns whether an image name, with or without its tag or digest, equals a value or matches its glob.
+/// Returns whether an image name, with or without its tag or digest, equals a value or matches its
+/// glob.
 fn matches_reference(name: &str, references: &[(&str, Option<Glob>)]) -> bool {
     [name, strip_tag(name)].into_iter().any(|name| {
         references.iter().any(|(value, glob)| {

@@ -14,8 +14,9 @@ use crate::audit::AuditHandle;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Loads images from the request body. Always responds with 200, because clients check the stream for errors. The
-/// `untagged=1` parameter is an extension that ignores the image names in the archive.
+/// Loads images from the request body. Always responds with 200, because clients check the stream
+/// for errors. The `untagged=1` parameter is an extension that ignores the image names in the
+/// archive.
 pub async fn load(
     State(api): State<Api>,
     audit: AuditHandle,

@@ -6,7 +6,8 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Parses the optional parameter `key`, an OCI platform in JSON or, as an extension, `OS/ARCH[/VARIANT]`.
+/// Parses the optional parameter `key`, an OCI platform in JSON or, as an extension,
+/// `OS/ARCH[/VARIANT]`.
 pub fn parse(query: &Query, key: &str) -> Result<Option<Platform>> {
     match query.get_all(key).as_slice() {
         [] | [""] => Ok(None),

@@ -18,7 +18,8 @@ use crate::query::Query;
 /// Length of a truncated digest.
 const SHORT_DIGEST_LEN: usize = 12;
 
-/// Pulls an image and streams the progress. A name without a tag or digest selects all tags of the repository.
+/// Pulls an image and streams the progress. A name without a tag or digest selects all tags of the
+/// repository.
 pub async fn pull(api: &Api, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = join_reference(query.get("fromImage").trim_end_matches(':'), query.get("tag"));
     let platform = platform_param(query)?;
@@ -84,7 +85,8 @@ async fn pull_one(
         progress.send(ProgressMessage::status(format!("Digest: {digest}"))).await;
     }
 
-    // Only the pull has the credentials to read the signatures. The result is kept for the containers of the image.
+    // Only the pull has the credentials to read the signatures. The result is kept for the
+    // containers of the image.
     let options = AdmissionOptions { auth, refresh: true, ..AdmissionOptions::default() };
     let violation = images.find_violation(name, &image.id, Some(image.digest.clone()), &options);
     if let Some(violation) = violation.await? {
@@ -106,8 +108,8 @@ fn pull_error(error: ImageError) -> Error {
     Error::new(error.status, format!("{phrase}: {error}"))
 }
 
-/// Returns the digest that `reference` resolved to. An image that was pulled before can have several digests, so one
-/// that `previous` lacks is preferred.
+/// Returns the digest that `reference` resolved to. An image that was pulled before can have
+/// several digests, so one that `previous` lacks is preferred.
 fn pulled_digest<'i>(
     image: &'i Image,
     previous: Option<&Image>,

@@ -13,7 +13,8 @@ use crate::api::Api;
 use crate::error::{Error, Result};
 use crate::query::Query;
 
-/// Pushes the matching local tags and streams the progress. As in Docker, a missing image is reported in the stream.
+/// Pushes the matching local tags and streams the progress. As in Docker, a missing image is
+/// reported in the stream.
 pub async fn push(api: &Api, name: &str, query: &Query, headers: &HeaderMap) -> Result<Response> {
     let name = join_reference(name, query.get("tag"));
     let reference = ImageRef::parse(&name)?;

@@ -56,7 +56,8 @@ fn emit_removal_events(
     }
 }
 
-/// Removes an image. `noprune` has no effect, because images are self-contained and have no parent images.
+/// Removes an image. `noprune` has no effect, because images are self-contained and have no parent
+/// images.
 pub async fn remove(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -75,7 +76,8 @@ pub async fn remove(
     Ok(Json(removed.iter().map(to_removal).collect()))
 }
 
-/// Removes dangling images or, with `dangling=false`, all unused images. Images that a service refers to are kept.
+/// Removes dangling images or, with `dangling=false`, all unused images. Images that a service
+/// refers to are kept.
 pub async fn prune(
     State(api): State<Api>,
     audit: AuditHandle,

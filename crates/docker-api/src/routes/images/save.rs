@@ -39,8 +39,8 @@ async fn expand_repositories(api: &Api, names: &[&str]) -> Result<Vec<String>> {
     Ok(expanded)
 }
 
-/// Streams an archive of the named images. An error aborts the response, so that clients do not mistake a partial
-/// archive for a complete one.
+/// Streams an archive of the named images. An error aborts the response, so that clients do not
+/// mistake a partial archive for a complete one.
 pub async fn save(api: &Api, names: &[&str], query: &Query) -> Result<Response> {
     let platform = platform::parse(query, "platform")?;
     if names.is_empty() {

@@ -14,7 +14,8 @@ const QUEUE_SIZE: usize = 16;
 /// Reader for a request body. Returns an error if the upload is truncated.
 pub type ArchiveReader = StreamReader<Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>, Bytes>;
 
-/// Streams the body to `consumer`, and calls `on_progress` with the number of bytes received so far.
+/// Streams the body to `consumer`, and calls `on_progress` with the number of bytes received so
+/// far.
 pub async fn receive<F: Future>(
     body: Body,
     on_progress: impl Fn(u64),
@@ -39,7 +40,8 @@ pub async fn receive<F: Future>(
             let Ok(chunk) = chunk else { return };
             received_bytes += chunk.len() as u64;
             on_progress(received_bytes);
-            // Keep reading after the consumer has finished: most clients read the response only after the upload.
+            // Keep reading after the consumer has finished: most clients read the response only
+            // after the upload.
             let _ = sender.send(Some(chunk)).await;
         }
         let _ = sender.send(None).await;

@@ -18,7 +18,8 @@ pub fn add_container_counts(api: &Api, entries: &mut [ImageSummary]) {
     }
 }
 
-/// Sets the size that each image shares with any other image on this node. Returns the total size of all images.
+/// Sets the size that each image shares with any other image on this node. Returns the total size
+/// of all images.
 pub async fn add_shared_sizes(api: &Api, entries: &mut [ImageSummary]) -> Result<u64> {
     let mut images = HashMap::new();
     for summary in api.engine().images().list().await? {

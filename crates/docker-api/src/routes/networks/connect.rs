@@ -1,5 +1,5 @@
-//! Connects containers to networks and disconnects them. Task containers must be running; standalone containers can be
-//! in any state.
+//! Connects containers to networks and disconnects them. Task containers must be running;
+//! standalone containers can be in any state.
 
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ use crate::events::network_event;
 use crate::fields::Fields;
 use crate::routes::containers::find;
 
-/// Timeout for the node to apply a change. This usually takes milliseconds, unless the node is waiting for a network
-/// that fails to start.
+/// Timeout for the node to apply a change. This usually takes milliseconds, unless the node is
+/// waiting for a network that fails to start.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(40);
 /// Interval for polling the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Handles `/networks/{id}/connect`. `network` is the result of looking up `reference`. On a worker, the lookup fails
-/// for networks that the node does not use yet.
+/// Handles `/networks/{id}/connect`. `network` is the result of looking up `reference`. On a
+/// worker, the lookup fails for networks that the node does not use yet.
 pub async fn connect(
     api: &Api,
     audit: &AuditHandle,
@@ -57,8 +57,8 @@ pub async fn connect(
     }
     let task = resolve_task_reference(api, &container)?;
     let aliases = config.strings("Aliases")?;
-    // Tasks need none of these options: the managers allocate their addresses, and they can already resolve all services
-    // on their networks by name.
+    // Tasks need none of these options: the managers allocate their addresses, and they can already
+    // resolve all services on their networks by name.
     for key in ["IPAMConfig", "Links", "DriverOpts", "MacAddress", "GwPriority"] {
         config.reject_if_set(key)?;
     }
@@ -129,7 +129,8 @@ fn network_id_and_name(reference: &str, network: &Result<Network>) -> [String; 2
     }
 }
 
-/// Emits a network event if the container is running. A stopped container joins its networks when it starts.
+/// Emits a network event if the container is running. A stopped container joins its networks when
+/// it starts.
 fn emit_event(api: &Api, action: &str, [id, name]: &[String; 2], container: &str) {
     if api.engine().inspect(container).is_ok_and(|state| state.phase == Phase::Running) {
         api.events().emit(network_event(action, id, name, container));
@@ -145,8 +146,8 @@ fn standalone_container_id(api: &Api, container: &str) -> Result<Option<String>>
     Ok(state.filter(|state| state.owner() == Owner::User).map(|state| state.id))
 }
 
-/// Resolves a network for a standalone container to a local network ID, or the name of a predefined or swarm-scoped
-/// network. The managers later validate that the network exists and is attachable.
+/// Resolves a network for a standalone container to a local network ID, or the name of a predefined
+/// or swarm-scoped network. The managers later validate that the network exists and is attachable.
 fn resolve_network(reference: &str, network: Result<Network>) -> Result<String> {
     match network {
         Ok(network) if network.scope() == "local" && !is_predefined_network(network.name()) => {
@@ -158,8 +159,8 @@ fn resolve_network(reference: &str, network: Result<Network>) -> Result<String> 
     }
 }
 
-/// Returns the task ID of a local container. Any other reference is returned unchanged, because it may name a task on
-/// another node.
+/// Returns the task ID of a local container. Any other reference is returned unchanged, because it
+/// may name a task on another node.
 fn resolve_task_reference(api: &Api, container: &str) -> Result<String> {
     let container = container.strip_prefix('/').unwrap_or(container);
     let local_container = api

@@ -39,7 +39,8 @@ pub async fn inspect(
     Ok(Json(details))
 }
 
-/// Returns a swarm-scoped network with the task containers on this node. Only a manager can add its other members.
+/// Returns a swarm-scoped network with the task containers on this node. Only a manager can add its
+/// other members.
 async fn inspect_swarm_scoped(
     api: &Api,
     network: &Network,

@@ -51,7 +51,8 @@ pub async fn remove(api: &Api, network: &Network) -> crate::error::Result<()> {
     Ok(())
 }
 
-/// Adds this node's subnets and options to a swarm-scoped network that is configured per node, if tasks use it here.
+/// Adds this node's subnets and options to a swarm-scoped network that is configured per node, if
+/// tasks use it here.
 pub fn with_instance(api: &Api, network: Network) -> Network {
     let Some(instance) = api.containers().sandboxes().instance(&network.id) else { return network };
 
@@ -140,7 +141,8 @@ fn text(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// Returns the network's `Containers` entries for standalone containers and for tasks on a local network, keyed by ID.
+/// Returns the network's `Containers` entries for standalone containers and for tasks on a local
+/// network, keyed by ID.
 pub fn standalone_containers(api: &Api, network: &Network) -> BTreeMap<String, NetworkEndpoint> {
     let mut members = BTreeMap::new();
     let has_own_mac =

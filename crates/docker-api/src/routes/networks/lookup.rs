@@ -1,4 +1,5 @@
-//! Finds networks in both scopes. A worker knows only the swarm-scoped networks that are assigned to it.
+//! Finds networks in both scopes. A worker knows only the swarm-scoped networks that are assigned
+//! to it.
 
 use std::collections::HashSet;
 
@@ -31,7 +32,8 @@ pub fn assigned_networks(api: &Api) -> Vec<Network> {
     networks.into_iter().filter(|network| !network.is_pending_delete()).collect()
 }
 
-/// Returns the IDs of the swarm-scoped networks that services, non-terminal tasks or standalone containers use.
+/// Returns the IDs of the swarm-scoped networks that services, non-terminal tasks or standalone
+/// containers use.
 pub async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     let services = call!(api, list_services, ListServicesRequest::default())?.services;
     let tasks = call!(api, list_tasks, ListTasksRequest::default())?.tasks;
@@ -50,8 +52,9 @@ pub async fn used_networks(api: &Api) -> Result<HashSet<String>> {
     Ok(ids)
 }
 
-/// Looks up a network. In order of precedence, `reference` is the name or ID of a local network, a reference to a
-/// swarm-scoped network, or an ID prefix of a local network. A name such as `db` is also a valid ID prefix.
+/// Looks up a network. In order of precedence, `reference` is the name or ID of a local network, a
+/// reference to a swarm-scoped network, or an ID prefix of a local network. A name such as `db` is
+/// also a valid ID prefix.
 pub async fn find(api: &Api, reference: &str, scope: &str) -> Result<Network> {
     let local = if matches!(scope, "" | "local") { local::find(api, reference) } else { None };
     let is_exact = local

@@ -1,5 +1,5 @@
-//! The predefined networks of every node: `bridge`, `host` and `none`. They are not in the cluster store. Docker
-//! presents them in both local scope and, for service creation, swarm scope.
+//! The predefined networks of every node: `bridge`, `host` and `none`. They are not in the cluster
+//! store. Docker presents them in both local scope and, for service creation, swarm scope.
 
 use swarm_api::name::{PREDEFINED_NETWORKS, is_predefined_network};
 use swarm_api::{Annotations, Network, NetworkSpec};

@@ -1,4 +1,5 @@
-//! Parses network create requests. A network is node-local unless its driver or scope selects swarm scope.
+//! Parses network create requests. A network is node-local unless its driver or scope selects swarm
+//! scope.
 
 use std::net::Ipv4Addr;
 use std::str::FromStr;
@@ -21,8 +22,8 @@ pub enum ScopedSpec {
     ConfigOnly(LocalConfig),
 }
 
-/// Validates a request and determines its scope. `config` is the config-only network that the request refers to, if this
-/// node has it.
+/// Validates a request and determines its scope. `config` is the config-only network that the
+/// request refers to, if this node has it.
 pub fn parse(request: NetworkCreate, config: Option<NetworkSpec>) -> Result<ScopedSpec> {
     let driver = if request.driver.is_empty() { "bridge".to_owned() } else { request.driver };
     let is_local = request.config_only || is_local_scope(&driver, &request.scope)?;

@@ -26,7 +26,8 @@ use crate::error::hints::with_docker_commands;
 use crate::error::{Error, Result};
 use crate::version::{Version, server_version};
 
-/// Timeout for fetching cluster information. On expiry, the response reports that there is no leader.
+/// Timeout for fetching cluster information. On expiry, the response reports that there is no
+/// leader.
 const CLUSTER_INFO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Binary of the runtime, which also serves as the init process for containers that request one.

@@ -1,4 +1,5 @@
-//! The expected policies are listed independently of the table, so that a change to a row must be made twice.
+//! The expected policies are listed independently of the table, so that a change to a row must be
+//! made twice.
 
 use std::collections::BTreeSet;
 

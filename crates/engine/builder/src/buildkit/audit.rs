@@ -1,6 +1,7 @@
 //! Reports mutating BuildKit calls to the audit log.
 //!
-//! Calls of the `Control` service are reported unless they are listed as exempt, so new methods are audited by default.
+//! Calls of the `Control` service are reported unless they are listed as exempt, so new methods are
+//! audited by default.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -32,7 +33,8 @@ pub type Auditor = Arc<dyn Fn(AuditedCall) + Send + Sync>;
 #[derive(Clone, Default)]
 struct ImageNames(Arc<OnceLock<Vec<String>>>);
 
-/// Response extension of a call that had no effect, such as a capability probe. The call is not reported.
+/// Response extension of a call that had no effect, such as a capability probe. The call is not
+/// reported.
 #[derive(Clone, Copy)]
 pub struct NoEffect;
 
@@ -66,8 +68,8 @@ fn classify(path: &str) -> Option<(&'static str, &'static str)> {
             "Status" | "Session" | "ListWorkers" | "Info" | "DiskUsage" | "ListenBuildHistory",
         ) => None,
         Some(_) => Some(("call_builder", "builder")),
-        // Gateway calls are not audited separately, because they are steps of a build that `Solve` started. There are no
-        // other services.
+        // Gateway calls are not audited separately, because they are steps of a build that `Solve`
+        // started. There are no other services.
         None => None,
     }
 }

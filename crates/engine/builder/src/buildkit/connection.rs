@@ -1,4 +1,5 @@
-//! HTTP/2 over a hijacked connection. The daemon is the server on control connections and the client on session connections.
+//! HTTP/2 over a hijacked connection. The daemon is the server on control connections and the
+//! client on session connections.
 
 use std::task::{Context, Poll};
 
@@ -15,7 +16,8 @@ use tower::{Service, service_fn};
 
 use crate::buildkit::audit::{self, Auditor};
 
-/// Flow control windows per stream and per connection, in bytes. They are large so that file transfers do not block each other.
+/// Flow control windows per stream and per connection, in bytes. They are large so that file
+/// transfers do not block each other.
 const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
@@ -41,8 +43,8 @@ pub async fn serve(stream: impl Stream, routes: Routes, auditor: Auditor) {
 pub struct SessionChannel(SendRequest<Body>);
 
 impl SessionChannel {
-    /// Performs the HTTP/2 handshake. Returns the channel and a future that must be polled to drive the connection; it
-    /// completes when the client disconnects.
+    /// Performs the HTTP/2 handshake. Returns the channel and a future that must be polled to drive
+    /// the connection; it completes when the client disconnects.
     pub async fn new(
         stream: impl Stream,
     ) -> hyper::Result<(Self, impl Future<Output = ()> + Send + 'static)> {

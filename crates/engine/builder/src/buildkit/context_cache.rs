@@ -9,7 +9,8 @@ use swarm_image::TempDir;
 /// Maximum number of cached contexts. Unchanged files share their storage on disk.
 const MAX_CONTEXTS: usize = 8;
 
-/// Contexts by the client's shared key, which identifies a client directory across builds. Ordered oldest first.
+/// Contexts by the client's shared key, which identifies a client directory across builds. Ordered
+/// oldest first.
 #[derive(Debug, Default)]
 pub struct ContextCache(Mutex<VecDeque<(String, Arc<TempDir>)>>);
 

@@ -77,7 +77,8 @@ fn upgrade_exporter(request: &mut SolveRequest) {
 }
 
 impl ControlService {
-    /// Returns the results of a job. The request either describes the build, or the client builds through the gateway.
+    /// Returns the results of a job. The request either describes the build, or the client builds
+    /// through the gateway.
     fn results<'a>(
         &'a self,
         job: &'a Job,
@@ -122,8 +123,8 @@ impl Control for ControlService {
         );
 
         let request = request.into_inner();
-        // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is registered, so that
-        // the client's status request still finds the job.
+        // Ignore unsupported entitlements here. `reject_unsupported` reports them after the job is
+        // registered, so that the client's status request still finds the job.
         let granted = request.entitlements.iter().filter_map(|name| name.parse().ok()).collect();
         let job = Arc::new(Job::new(&request.r#ref, &request.session, granted));
         let _guard = self.0.start_job(&job)?;

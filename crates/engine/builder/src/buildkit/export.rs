@@ -15,8 +15,9 @@ use crate::buildkit::job::Job;
 use crate::buildkit::proto::control::Exporter;
 use crate::buildkit::service::Service;
 
-/// Prefixes of the image exporter options that select an encoding or add metadata. They have no effect and cause a warning.
-/// Docker ignores them in its default image store, as it does all unknown options.
+/// Prefixes of the image exporter options that select an encoding or add metadata. They have no
+/// effect and cause a warning. Docker ignores them in its default image store, as it does all
+/// unknown options.
 const IGNORED_OPTIONS: [&str; 4] =
     ["annotation", "compression", "force-compression", "rewrite-timestamp"];
 /// Option that pushes an image without a tag. Ignoring it would overwrite the `latest` tag.

@@ -1,9 +1,11 @@
 //! Directory transfer between the client and the daemon.
 //!
-//! The sender lists all files with their attributes, and the receiver requests the contents of missing files by index.
-//! Resending an unchanged directory therefore transfers little more than the listing.
+//! The sender lists all files with their attributes, and the receiver requests the contents of
+//! missing files by index. Resending an unchanged directory therefore transfers little more than
+//! the listing.
 //!
-//! - [`fetch`]: requests a directory from a session; [`receiver`]: writes the untrusted data to disk.
+//! - [`fetch`]: requests a directory from a session; [`receiver`]: writes the untrusted data to
+//!   disk.
 //! - [`send`]: sends an image's files to a session.
 //! - [`attributes`]: wire encoding of file attributes.
 

@@ -1,4 +1,5 @@
-//! The `moby.buildkit.v1.frontend.LLBBridge` service, through which a client controls a running build.
+//! The `moby.buildkit.v1.frontend.LLBBridge` service, through which a client controls a running
+//! build.
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;

@@ -25,13 +25,14 @@ pub struct Job {
     pub session_id: String,
     /// Credentials from the request, which apply if the session provides none.
     pub credentials: Arc<StaticCredentials>,
-    /// Entitlements granted in the `Solve` request of the `Control` service. They apply to every build that the client
-    /// starts through the gateway.
+    /// Entitlements granted in the `Solve` request of the `Control` service. They apply to every
+    /// build that the client starts through the gateway.
     pub entitlements: Vec<Entitlement>,
     pub progress: Progress,
     /// Canceled when the client stops waiting for the build.
     pub cancel: CancellationToken,
-    /// Whether the client has requested a build step. Clients also open jobs only to read the capabilities.
+    /// Whether the client has requested a build step. Clients also open jobs only to read the
+    /// capabilities.
     pub has_started: AtomicBool,
     results: Mutex<BTreeMap<String, BuildResult>>,
     returned_result: watch::Sender<Option<JobResult>>,
@@ -52,8 +53,8 @@ impl Job {
         }
     }
 
-    /// Stores a result until the job finishes and returns its reference ID. Returns `None` if the limit is reached or
-    /// the job has finished.
+    /// Stores a result until the job finishes and returns its reference ID. Returns `None` if the
+    /// limit is reached or the job has finished.
     pub fn add_result(&self, result: BuildResult) -> Option<String> {
         let mut results = self.results.lock();
         if results.len() >= MAX_RESULTS || self.cancel.is_cancelled() {

@@ -1,5 +1,6 @@
-//! Parses the frontend options of a solve request. Unsupported options that would affect the result are rejected. Unknown
-//! options are ignored, as in BuildKit, because each client version adds its own.
+//! Parses the frontend options of a solve request. Unsupported options that would affect the result
+//! are rejected. Unknown options are ignored, as in BuildKit, because each client version adds its
+//! own.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -92,7 +93,8 @@ impl Options {
         Self { request, platforms, dockerfile_path: "Dockerfile".to_owned(), ..Self::default() }
     }
 
-    /// Parses the options for a frontend. Fails if the frontend or an option is invalid or unsupported.
+    /// Parses the options for a frontend. Fails if the frontend or an option is invalid or
+    /// unsupported.
     pub fn parse(frontend: &str, attrs: HashMap<String, String>) -> Result<Self> {
         let has_source = frontend == GATEWAY_FRONTEND && attrs.contains_key("source");
         if frontend != DOCKERFILE_FRONTEND && !has_source {
@@ -277,7 +279,8 @@ fn parse_limit(text: &str) -> Result<u64> {
     if text == "-1" { Ok(u64::MAX) } else { parse_number("ulimit", text) }
 }
 
-/// Returns the image references in `cache-imports`. Other entries are ignored, because caches only affect build speed.
+/// Returns the image references in `cache-imports`. Other entries are ignored, because caches only
+/// affect build speed.
 fn cache_images(text: &str) -> Vec<String> {
     let imports: Vec<Value> = serde_json::from_str(text).unwrap_or_default();
     imports.iter().filter_map(|import| import["Attrs"]["ref"].as_str()).map(str::to_owned).collect()

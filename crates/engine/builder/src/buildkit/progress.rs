@@ -1,5 +1,5 @@
-//! Build progress, reported to clients as a list of vertices with their output. A vertex is BuildKit's term for one
-//! displayed step.
+//! Build progress, reported to clients as a list of vertices with their output. A vertex is
+//! BuildKit's term for one displayed step.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -16,7 +16,8 @@ use crate::buildkit::proto::control::{
 /// Capacity of the status queue. A full queue blocks the build.
 const STATUS_QUEUE_SIZE: usize = 1024;
 
-/// Maximum output per vertex in bytes, because clients retain all of it. The limit and message match BuildKit.
+/// Maximum output per vertex in bytes, because clients retain all of it. The limit and message
+/// match BuildKit.
 const MAX_OUTPUT: usize = 2 << 20;
 const CLIPPED_NOTICE: &[u8] = b"\n[output clipped, log limit 2MiB reached]\n";
 

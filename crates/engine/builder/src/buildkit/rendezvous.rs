@@ -1,5 +1,5 @@
-//! Registry with lookups that wait for the entry. The calls of one build arrive on several connections in any order, so
-//! a client can reference a job or session before it exists.
+//! Registry with lookups that wait for the entry. The calls of one build arrive on several
+//! connections in any order, so a client can reference a job or session before it exists.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ impl<T> Default for WaitingRegistry<T> {
 }
 
 impl<T: Clone> WaitingRegistry<T> {
-    /// Registers a value until the returned entry is dropped. Returns `None` if the name is in use or the registry is full.
+    /// Registers a value until the returned entry is dropped. Returns `None` if the name is in use
+    /// or the registry is full.
     pub fn register(self: &Arc<Self>, name: &str, value: T) -> Option<Registration<T>> {
         let is_new = self.0.send_if_modified(|entries| {
             let is_new = !entries.contains_key(name) && entries.len() < MAX_ENTRIES;

@@ -1,5 +1,6 @@
-//! References to build results that clients pass between builds. BuildKit uses an LLB graph for this. Clients treat the
-//! graph as opaque, so it contains a single source operation that identifies the result.
+//! References to build results that clients pass between builds. BuildKit uses an LLB graph for
+//! this. Clients treat the graph as opaque, so it contains a single source operation that
+//! identifies the result.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use prost::Message;

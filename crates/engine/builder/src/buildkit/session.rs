@@ -128,7 +128,8 @@ impl Credentials for Session {
         Box::pin(async move {
             let host = if registry == DOCKER_HUB_HOSTS[0] { DOCKER_HUB_HOSTS[1] } else { registry };
             let request = filesync::CredentialsRequest { host: host.to_owned() };
-            // Ignore errors: the registry may allow anonymous access, or return a more useful error.
+            // Ignore errors: the registry may allow anonymous access, or return a more useful
+            // error.
             let response = self.auth().credentials(request).await.ok()?.into_inner();
             let filesync::CredentialsResponse { username, secret } = response;
             // A secret without a user name is an identity token.

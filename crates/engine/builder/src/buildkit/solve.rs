@@ -132,7 +132,8 @@ impl<'a> Solve<'a> {
         Ok(tokio::join!(build, report).0?)
     }
 
-    /// Returns the session that exposes the named directory. That session may provide no other services.
+    /// Returns the session that exposes the named directory. That session may provide no other
+    /// services.
     async fn session_for_dir(&self, dir: &str) -> Result<Arc<Session>> {
         let id = self.options.session_ids.get(dir).unwrap_or(&self.job.session_id);
         self.service.find_session(id).await

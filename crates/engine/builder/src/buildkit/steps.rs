@@ -1,5 +1,5 @@
-//! Maps Dockerfile instructions to progress vertices. Only instructions that change files are displayed, numbered within
-//! their stage.
+//! Maps Dockerfile instructions to progress vertices. Only instructions that change files are
+//! displayed, numbered within their stage.
 
 use std::collections::BTreeMap;
 

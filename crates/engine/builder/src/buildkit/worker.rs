@@ -1,4 +1,5 @@
-//! Worker information and capabilities. Clients use them to decide which operations to request and which to perform locally.
+//! Worker information and capabilities. Clients use them to decide which operations to request and
+//! which to perform locally.
 
 use swarm_image::Platform;
 
@@ -13,8 +14,8 @@ use crate::buildkit::proto::types::{BuildkitVersion, WorkerRecord};
 const VERSION: &str = "v0.25.1+swarmd";
 /// Label with the address at which containers reach the host.
 const HOST_GATEWAY_LABEL: &str = "org.mobyproject.buildkit.worker.moby.host-gateway-ip";
-/// Label with the snapshotter name. Clients request multi-platform builds, archive exports and registry pushes only if
-/// it is set.
+/// Label with the snapshotter name. Clients request multi-platform builds, archive exports and
+/// registry pushes only if it is set.
 const SNAPSHOTTER_LABEL: &str = "org.mobyproject.buildkit.worker.snapshotter";
 const SNAPSHOTTER: &str = "overlayfs";
 /// Gateway API capabilities. Clients interpret an empty list as the oldest capability set.

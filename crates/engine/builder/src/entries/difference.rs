@@ -10,7 +10,8 @@ use super::{Content, Entry, LayerEntries, WHITEOUT_PREFIX};
 use crate::error::{BuildError, Result};
 
 impl LayerEntries {
-    /// Returns the changes of `tree`, which consists of the layers of `base` and further layers. Performs blocking I/O.
+    /// Returns the changes of `tree`, which consists of the layers of `base` and further layers.
+    /// Performs blocking I/O.
     pub fn difference(base: Tree, tree: &Tree) -> Result<Self> {
         let root = |tree: &Tree| tree.root().map_err(BuildError::io("read the image"));
         let mut stack = vec![(root(&base)?, root(tree)?)];

@@ -1,4 +1,5 @@
-//! Applies the node's trust policy to the images that a stage uses in `FROM`, `COPY --from` and `RUN --mount`.
+//! Applies the node's trust policy to the images that a stage uses in `FROM`, `COPY --from` and
+//! `RUN --mount`.
 
 use swarm_image::{AdmissionOptions, Image, Restriction};
 use swarm_reference::ImageRef;
@@ -8,7 +9,8 @@ use crate::error::Result;
 use crate::events::EventKind;
 
 impl Stage {
-    /// Fails if the policy rejects `image`, which `name` resolved to. Reports a violation in warn mode as a warning.
+    /// Fails if the policy rejects `image`, which `name` resolved to. Reports a violation in warn
+    /// mode as a warning.
     pub(super) async fn admit(
         &self,
         name: &str,

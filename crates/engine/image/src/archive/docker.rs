@@ -30,7 +30,8 @@ impl ManifestEntry {
         Ok(names)
     }
 
-    /// Returns the configuration's file name, which contains its digest in archives with an OCI layout.
+    /// Returns the configuration's file name, which contains its digest in archives with an OCI
+    /// layout.
     pub(super) fn config(&self) -> &str {
         &self.config
     }

@@ -1,6 +1,7 @@
 //! Loads images from the `index.json` of an OCI layout, which newer Docker archives also contain.
 //!
-//! Manifests are stored unchanged, so an image retains its registry digest. Used only by the archive loader.
+//! Manifests are stored unchanged, so an image retains its registry digest. Used only by the
+//! archive loader.
 
 use std::collections::HashSet;
 
@@ -24,9 +25,9 @@ const IMAGE_NAME_ANNOTATION: &str = "io.containerd.image.name";
 /// Annotation with either a tag or a full image name.
 const REF_NAME_ANNOTATION: &str = "org.opencontainers.image.ref.name";
 
-/// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned to the image for
-/// this platform, and the other platforms are stored too if all of them are present. With `platform`, only the image for
-/// that platform is stored.
+/// Stores the blobs of every image in the layout. For a multi-platform image, the tags are assigned
+/// to the image for this platform, and the other platforms are stored too if all of them are
+/// present. With `platform`, only the image for that platform is stored.
 pub(super) fn store_images(
     contents: &mut ArchiveContents,
     inner: &Inner,
@@ -112,8 +113,8 @@ struct LayoutLoader<'a> {
 }
 
 impl LayoutLoader<'_> {
-    /// Follows indexes to the manifest for `target`, falling back to the first image. Also returns the outermost
-    /// index and its digest.
+    /// Follows indexes to the manifest for `target`, falling back to the first image. Also returns
+    /// the outermost index and its digest.
     fn resolve(&mut self, entry: &Descriptor, target: &Platform, depth: usize) -> Result<Resolved> {
         if depth > MAX_DEPTH {
             return Err(ImageError::Invalid("indexes are nested too deeply".to_owned()));
@@ -142,7 +143,8 @@ impl LayoutLoader<'_> {
         }
     }
 
-    /// Stores all content listed in an index. Returns `false` if any is missing, as in a single-platform archive.
+    /// Stores all content listed in an index. Returns `false` if any is missing, as in a
+    /// single-platform archive.
     fn store_index(&mut self, index: &Index) -> Result<bool> {
         if index.manifests.len() > MAX_INDEX_ENTRIES {
             return Ok(false);
@@ -209,8 +211,8 @@ impl LayoutLoader<'_> {
     }
 }
 
-/// Returns a valid version of a manifest or index that has no schema version. Docker loads such archives, but registries
-/// would reject the original document.
+/// Returns a valid version of a manifest or index that has no schema version. Docker loads such
+/// archives, but registries would reject the original document.
 fn add_schema_version(document: &[u8]) -> Option<Vec<u8>> {
     let mut fields: Map<String, Value> = serde_json::from_slice(document).ok()?;
     let previous = fields.insert("schemaVersion".to_owned(), 2.into());
@@ -240,7 +242,8 @@ fn annotated_reference(entry: &Descriptor) -> Option<ImageRef> {
         return None;
     }
 
-    // Some tools update only the OCI annotation when they retag an image, so its tag takes precedence.
+    // Some tools update only the OCI annotation when they retag an image, so its tag takes
+    // precedence.
     if let Some(tag) = ref_name
         && !tag.contains(['/', ':', '@'])
         && let Ok(retagged) = ImageRef::parse(&format!("{}:{tag}", reference.familiar_name()))

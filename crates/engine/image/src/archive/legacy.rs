@@ -1,7 +1,8 @@
-//! Loads images from the archive format of Docker 1.9 and earlier, which some image builders still write.
+//! Loads images from the archive format of Docker 1.9 and earlier, which some image builders still
+//! write.
 //!
-//! `repositories` maps each tag to a directory. A directory holds one layer in `layer.tar`, and in `json` the image
-//! configuration after that layer and the name of the parent directory.
+//! `repositories` maps each tag to a directory. A directory holds one layer in `layer.tar`, and in
+//! `json` the image configuration after that layer and the name of the parent directory.
 
 use std::collections::{BTreeMap, HashMap};
 

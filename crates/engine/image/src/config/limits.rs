@@ -1,20 +1,25 @@
-//! Size limits for image config fields. The values are untrusted and are copied into records, messages and command lines.
+//! Size limits for image config fields. The values are untrusted and are copied into records,
+//! messages and command lines.
 
 use super::{ConfigFile, ImageConfig};
 use crate::error::{ImageError, Result};
 use crate::excerpt;
 
-/// Maximum length in bytes of a path, user, signal, port or label key. Matches the kernel's path length limit.
+/// Maximum length in bytes of a path, user, signal, port or label key. Matches the kernel's path
+/// length limit.
 const MAX_FIELD_LEN: usize = 4096;
 /// Maximum length in bytes of an argument or environment variable. Matches the kernel limit.
 const MAX_ARG_LEN: usize = 128 << 10;
-/// Maximum length in bytes of a label value. Build tools store several hundred KiB of metadata in labels.
+/// Maximum length in bytes of a label value. Build tools store several hundred KiB of metadata in
+/// labels.
 const MAX_LABEL_LEN: usize = 1 << 20;
-/// Maximum number of volumes per image. Each volume requires a directory and a mount in every container.
+/// Maximum number of volumes per image. Each volume requires a directory and a mount in every
+/// container.
 const MAX_VOLUMES: usize = 128;
 /// Maximum number of environment variables per image. Merging them takes quadratic time.
 pub(super) const MAX_VARIABLES: usize = 10_000;
-/// Maximum length in bytes of an OS, architecture or variant name. These names are copied into service specs.
+/// Maximum length in bytes of an OS, architecture or variant name. These names are copied into
+/// service specs.
 const MAX_PLATFORM_LEN: usize = 64;
 
 /// Validates the length of the platform fields.

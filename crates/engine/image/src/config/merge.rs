@@ -42,8 +42,8 @@ impl ImageConfig {
         self
     }
 
-    /// Sets an environment variable from `NAME=value`, or removes it if only a name is specified. Fails if the result
-    /// exceeds the variable limit.
+    /// Sets an environment variable from `NAME=value`, or removes it if only a name is specified.
+    /// Fails if the result exceeds the variable limit.
     pub fn set_env_var(&mut self, variable: String) -> Result<(), TooManyVariables> {
         self.apply_env_entry(variable);
         if self.env.len() > MAX_VARIABLES { Err(TooManyVariables) } else { Ok(()) }

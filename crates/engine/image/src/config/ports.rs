@@ -10,8 +10,8 @@ pub struct InvalidPort {
 }
 
 impl ImageConfig {
-    /// Exposes a port or port range: `80`, `53/udp` or `8000-8010/tcp`. As in Docker, a host address and host port
-    /// before it are ignored.
+    /// Exposes a port or port range: `80`, `53/udp` or `8000-8010/tcp`. As in Docker, a host
+    /// address and host port before it are ignored.
     pub fn expose(&mut self, port: &str) -> Result<(), InvalidPort> {
         let keys = parse_ports(port).ok_or_else(|| InvalidPort { text: port.to_owned() })?;
         self.exposed_ports.extend(keys.map(|key| (key, Empty {})));

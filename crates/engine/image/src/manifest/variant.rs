@@ -1,4 +1,5 @@
-//! CPU variants of a platform, such as `v7` in `linux/arm/v7`. A CPU also runs images of older variants.
+//! CPU variants of a platform, such as `v7` in `linux/arm/v7`. A CPU also runs images of older
+//! variants.
 
 use super::{Platform, canonical_architecture};
 
@@ -6,8 +7,8 @@ use super::{Platform, canonical_architecture};
 type Level = (u32, u32);
 
 impl Platform {
-    /// Returns the canonical form, which omits the baseline variant of amd64 and arm64 and includes the variant of arm.
-    /// Dockerfiles compare `TARGETPLATFORM` with this form.
+    /// Returns the canonical form, which omits the baseline variant of amd64 and arm64 and includes
+    /// the variant of arm. Dockerfiles compare `TARGETPLATFORM` with this form.
     #[must_use]
     pub fn normalized(&self) -> Self {
         let architecture = canonical_architecture(&self.architecture).to_owned();

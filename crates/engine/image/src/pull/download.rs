@@ -20,7 +20,8 @@ use crate::registry::{BlobStream, Registry, retry};
 /// Delays between consecutive attempts without progress.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(400), Duration::from_secs(2));
 const MAX_RETRIES: usize = 3;
-/// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from stalling a pull indefinitely.
+/// Minimum number of bytes that must arrive per [`PROGRESS_WINDOW`]. Prevents a slow registry from
+/// stalling a pull indefinitely.
 const MIN_PROGRESS_BYTES: u64 = 64 * 1024;
 const PROGRESS_WINDOW: Duration = Duration::from_secs(60);
 /// Number of bytes between progress reports.
@@ -40,7 +41,8 @@ pub(crate) struct Download<'a> {
 }
 
 impl Download<'_> {
-    /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of bytes received.
+    /// Downloads the blob, retrying transient errors. Calls `on_bytes` with the total number of
+    /// bytes received.
     pub(crate) async fn run(&self, on_bytes: &(impl Fn(u64) + Send + Sync)) -> Result<()> {
         if self.blob.size > MAX_BLOB_SIZE {
             return Err(ImageError::LimitExceeded {
@@ -101,8 +103,8 @@ impl Download<'_> {
         spawn_blocking(move || partial.finish(&subject, &blob, &target)).await?
     }
 
-    /// Appends the stream to the partial file and returns the completed file. Data received before an error is retained
-    /// for the next attempt.
+    /// Appends the stream to the partial file and returns the completed file. Data received before
+    /// an error is retained for the next attempt.
     async fn receive(
         &self,
         stream: BlobStream,

@@ -1,5 +1,5 @@
-//! Partial download file. Hashing dominates the cost, so each file is written and hashed on a dedicated thread to let
-//! concurrent downloads use multiple CPUs.
+//! Partial download file. Hashing dominates the cost, so each file is written and hashed on a
+//! dedicated thread to let concurrent downloads use multiple CPUs.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
@@ -34,8 +34,8 @@ pub(super) struct PartialFile {
 }
 
 impl PartialFile {
-    /// Opens the file for appending and hashes its existing content. A file larger than `limit` cannot belong to the
-    /// blob and is truncated.
+    /// Opens the file for appending and hashes its existing content. A file larger than `limit`
+    /// cannot belong to the blob and is truncated.
     pub(super) fn open(path: &Path, limit: u64, context: String, lock: WriteLock) -> Result<Self> {
         let mut options = OpenOptions::new();
         options.create(true).read(true).append(true).mode(0o600);

@@ -1,4 +1,5 @@
-//! Pull tests against a real registry (Debian's `docker-registry`) on loopback and against misbehaving servers.
+//! Pull tests against a real registry (Debian's `docker-registry`) on loopback and against
+//! misbehaving servers.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
@@ -37,8 +38,8 @@ impl RegistryProcess {
     /// Starts the registry.
     pub(super) async fn start(with_password: bool) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // Another process may claim the port before the registry binds it. In that case the registry exits; retry with a
-        // new port.
+        // Another process may claim the port before the registry binds it. In that case the
+        // registry exits; retry with a new port.
         for _ in 0..5 {
             let port = free_port();
             let mut child = spawn_registry(dir.path(), port, with_password)
@@ -325,8 +326,8 @@ async fn distinguishes_unreachable_and_hung_registry() {
     assert!(matches!(error, ImageError::Timeout { .. }), "{error}");
 }
 
-/// Starts a server that responds to every request with `head` followed by an infinite body of spaces, sleeping for
-/// `delay` between chunks. Returns its address and a counter of bytes sent.
+/// Starts a server that responds to every request with `head` followed by an infinite body of
+/// spaces, sleeping for `delay` between chunks. Returns its address and a counter of bytes sent.
 async fn spawn_endless_server(head: &'static str, delay: Duration) -> (String, Arc<AtomicUsize>) {
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let registry = listener.local_addr().unwrap().to_string();

@@ -1,7 +1,7 @@
 //! Registry connection settings.
 //!
-//! Connections use TLS and trust the system CAs plus any certificates configured for the registry on this host. Insecure
-//! connections are allowed only to explicitly listed registries.
+//! Connections use TLS and trust the system CAs plus any certificates configured for the registry
+//! on this host. Insecure connections are allowed only to explicitly listed registries.
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -28,9 +28,9 @@ use crate::error::{ImageError, IoContext, Result};
 pub struct RegistryAccess {
     /// Registries that may use plain HTTP or an untrusted certificate.
     pub insecure: Vec<InsecureRegistry>,
-    /// Directories with a `HOST[:PORT]` subdirectory per registry, like Docker's `/etc/docker/certs.d`. `*.crt` files
-    /// contain trusted CA or server certificates in PEM format; `*.cert` and `*.key` files contain the client
-    /// certificate and key.
+    /// Directories with a `HOST[:PORT]` subdirectory per registry, like Docker's
+    /// `/etc/docker/certs.d`. `*.crt` files contain trusted CA or server certificates in PEM
+    /// format; `*.cert` and `*.key` files contain the client certificate and key.
     pub certificate_dirs: Vec<PathBuf>,
     /// Trusted registries configured at runtime.
     pub trusted: TrustedRegistries,
@@ -61,8 +61,8 @@ impl Default for RegistryAccess {
 pub enum InsecureRegistry {
     /// `HOST[:PORT]` as written in image references.
     Host(String),
-    /// Registries addressed by an IP in this network. Host names are not resolved, because a spoofed DNS answer could
-    /// otherwise downgrade a secure registry.
+    /// Registries addressed by an IP in this network. Host names are not resolved, because a
+    /// spoofed DNS answer could otherwise downgrade a secure registry.
     Network(IpNet),
 }
 
@@ -141,13 +141,15 @@ impl Route {
 }
 
 impl RegistryAccess {
-    /// Returns a copy of the settings with node credentials disabled if `restriction` does not allow the repository.
+    /// Returns a copy of the settings with node credentials disabled if `restriction` does not
+    /// allow the repository.
     pub(crate) fn with_restriction(&self, restriction: Option<&Restriction>) -> Self {
         let is_allowed = restriction.is_none_or(|restriction| restriction.repository_allowed);
         Self { use_node_credentials: self.use_node_credentials && is_allowed, ..self.clone() }
     }
 
-    /// Determines the connection parameters for `registry` (`host[:port]`). Insecure registries are probed for TLS support.
+    /// Determines the connection parameters for `registry` (`host[:port]`). Insecure registries are
+    /// probed for TLS support.
     pub(super) async fn resolve_route(
         &self,
         registry: &str,

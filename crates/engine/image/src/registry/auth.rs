@@ -1,5 +1,5 @@
-//! Registry authentication using HTTP Basic or bearer tokens, following the Docker registry token authentication
-//! specification. Credentials are not stored.
+//! Registry authentication using HTTP Basic or bearer tokens, following the Docker registry token
+//! authentication specification. Credentials are not stored.
 
 use std::fmt;
 
@@ -29,8 +29,8 @@ pub enum RegistryAuth {
 }
 
 impl RegistryAuth {
-    /// Creates credentials from a client's identity token or username and password. Returns `None` if neither a token
-    /// nor a username is set.
+    /// Creates credentials from a client's identity token or username and password. Returns `None`
+    /// if neither a token nor a username is set.
     pub fn new(user: &str, password: &str, identity_token: &str) -> Option<Self> {
         if !identity_token.is_empty() {
             Some(Self::Identity(identity_token.to_owned()))
@@ -119,7 +119,8 @@ pub async fn verify_credentials(
     check_status(response).map(drop)
 }
 
-/// Handles the challenge in the registry's response `headers`. Returns an `Authorization` header that grants `scope`.
+/// Handles the challenge in the registry's response `headers`. Returns an `Authorization` header
+/// that grants `scope`.
 pub async fn authorize(
     http: &Client,
     headers: &HeaderMap,
@@ -174,7 +175,8 @@ fn basic_authorization(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
-/// Requests a bearer token from the token service at `realm`. An identity token is sent as an OAuth 2 refresh token.
+/// Requests a bearer token from the token service at `realm`. An identity token is sent as an OAuth
+/// 2 refresh token.
 async fn request_token(
     http: &Client,
     auth: Option<&RegistryAuth>,

@@ -10,7 +10,8 @@ use crate::error::{ImageError, Result};
 use crate::json::{MAX_JSON_SIZE, parse_json};
 use crate::manifest::{Descriptor, OCI_INDEX};
 
-/// Maximum number of pages in a list of referrers. All pages together are limited to [`MAX_JSON_SIZE`].
+/// Maximum number of pages in a list of referrers. All pages together are limited to
+/// [`MAX_JSON_SIZE`].
 const MAX_PAGES: usize = 50;
 
 #[derive(Deserialize)]
@@ -20,11 +21,13 @@ struct Page {
 }
 
 impl Registry {
-    /// Lists the manifests whose subject is `digest`. Returns `None` if the registry does not provide the API.
+    /// Lists the manifests whose subject is `digest`. Returns `None` if the registry does not
+    /// provide the API.
     pub(crate) async fn list_referrers(&self, digest: &str) -> Result<Option<Vec<Descriptor>>> {
         match retry::while_busy(|| self.try_list_referrers(digest)).await {
             Ok(referrers) => Ok(Some(referrers)),
-            // The specification requires status 404, but registries and proxies also send other statuses or a web page.
+            // The specification requires status 404, but registries and proxies also send other
+            // statuses or a web page.
             Err(
                 ImageError::NotInRegistry { .. }
                 | ImageError::Unauthorized { .. }
@@ -63,7 +66,8 @@ impl Registry {
     }
 }
 
-/// Returns the query string of the next page. The rest of the link is ignored, because it could point to another host.
+/// Returns the query string of the next page. The rest of the link is ignored, because it could
+/// point to another host.
 fn next_query(url: &Url, headers: &HeaderMap) -> Option<String> {
     let links = headers.get(LINK)?.to_str().ok()?;
     let link = links.split(',').find(|link| link.replace('"', "").contains("rel=next"))?;

@@ -9,7 +9,8 @@ use crate::error::{ImageError, Result};
 /// Delays between the attempts of a request.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 const MAX_RETRIES: usize = 3;
-/// Maximum `Retry-After` delay to honor. Longer delays are reported as errors because a client is waiting for the image.
+/// Maximum `Retry-After` delay to honor. Longer delays are reported as errors because a client is
+/// waiting for the image.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// Sends a request, and retries it while the registry is busy.
@@ -29,7 +30,8 @@ pub async fn while_busy<T, F: Future<Output = Result<T>>>(
     }
 }
 
-/// Extends a backoff delay to the one that the registry requested. Returns `None` if the request must not be retried.
+/// Extends a backoff delay to the one that the registry requested. Returns `None` if the request
+/// must not be retried.
 pub fn apply_retry_after(error: &ImageError, delay: Option<Duration>) -> Option<Duration> {
     let ImageError::Busy { retry_after: Some(requested), .. } = *error else { return delay };
     if requested > MAX_RETRY_AFTER {
@@ -42,7 +44,8 @@ pub fn apply_retry_after(error: &ImageError, delay: Option<Duration>) -> Option<
 mod tests {
     use super::*;
 
-    /// Returns the time of each attempt of a request that always fails, in milliseconds of simulated time.
+    /// Returns the time of each attempt of a request that always fails, in milliseconds of
+    /// simulated time.
     async fn attempt_times(error: impl Fn() -> ImageError) -> Vec<u128> {
         let (start, mut times) = (tokio::time::Instant::now(), Vec::new());
         let request = || {

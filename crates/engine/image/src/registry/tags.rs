@@ -19,7 +19,8 @@ struct TagPage {
 }
 
 impl Registry {
-    /// Returns the digest of the reference's tag. Uses a HEAD request, which Docker Hub does not count as a pull.
+    /// Returns the digest of the reference's tag. Uses a HEAD request, which Docker Hub does not
+    /// count as a pull.
     pub(crate) async fn tag_digest(&self) -> Result<String> {
         let tag = self.reference.tag.as_deref().unwrap_or("latest");
         let request = self.http.request(Method::HEAD, format!("{}/manifests/{tag}", self.url));

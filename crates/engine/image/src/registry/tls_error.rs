@@ -12,12 +12,14 @@ use crate::excerpt;
 pub struct TlsHints {
     registry: String,
     certificate_dir: Option<PathBuf>,
-    /// Number of certificates configured for the registry, or `None` if there are no certificate files.
+    /// Number of certificates configured for the registry, or `None` if there are no certificate
+    /// files.
     certificate_count: Option<usize>,
 }
 
 impl TlsHints {
-    /// Creates hints from the registry's certificate directory, if configured, and the number of certificates loaded.
+    /// Creates hints from the registry's certificate directory, if configured, and the number of
+    /// certificates loaded.
     pub fn new(
         registry: &str,
         certificate_dir: Option<PathBuf>,
@@ -67,7 +69,8 @@ fn describe_certificate_error(error: &CertificateError) -> String {
     use CertificateError as E;
     let problem = match error {
         E::UnknownIssuer => "is signed by an unknown authority",
-        // Typical of certificates from `openssl req -x509`. The TLS library exposes this cause only as text.
+        // Typical of certificates from `openssl req -x509`. The TLS library exposes this cause only
+        // as text.
         E::Other(reason) if format!("{:?}", reason.0) == "CaUsedAsEndEntity" => "is self-signed",
         E::Expired | E::ExpiredContext { .. } => "has expired, or this node's clock is wrong",
         E::NotValidYet | E::NotValidYetContext { .. } => {

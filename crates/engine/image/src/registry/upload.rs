@@ -16,8 +16,8 @@ use tokio_util::io::ReaderStream;
 use super::{Registry, RegistryAccess, RegistryAuth, registry_error};
 use crate::error::{ImageError, Result};
 
-/// Read timeout for uploads, during which the registry sends no data. The timeout is long because the waiting client can
-/// cancel a stalled push.
+/// Read timeout for uploads, during which the registry sends no data. The timeout is long because
+/// the waiting client can cancel a stalled push.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// Read buffer size in bytes.
 const CHUNK_SIZE: usize = 128 << 10;
@@ -48,7 +48,8 @@ impl Registry {
         }
     }
 
-    /// Links a blob of the repository `from` in the same registry. Returns false if the blob must be uploaded instead.
+    /// Links a blob of the repository `from` in the same registry. Returns false if the blob must
+    /// be uploaded instead.
     pub async fn mount_blob(&self, digest: &str, from: &str) -> bool {
         let url = format!("{}/blobs/uploads/?mount={digest}&from={from}", self.url);
         let response = self.send(self.http.post(url).timeout(self.request_timeout)).await;
@@ -93,7 +94,8 @@ impl Registry {
             .map(drop)
     }
 
-    /// Uploads a manifest or index under the tag or digest `name`, or under the reference's tag if `name` is `None`.
+    /// Uploads a manifest or index under the tag or digest `name`, or under the reference's tag if
+    /// `name` is `None`.
     pub async fn put_manifest(
         &self,
         name: Option<&str>,

@@ -41,14 +41,16 @@ pub fn attachment_subject(tag: &str) -> Option<String> {
     digest::hex_part(&digest).is_ok().then_some(digest)
 }
 
-/// Returns the tag of the index that lists the referrers of a manifest in a registry without the referrers API.
+/// Returns the tag of the index that lists the referrers of a manifest in a registry without the
+/// referrers API.
 fn fallback_tag(digest: &str) -> String {
     digest.replacen(':', "-", 1)
 }
 
 impl Repository {
-    /// Lists the manifests that refer to `digest`, from the referrers API or else the fallback tag. The artifact types in
-    /// the list are unreliable: cosign 3 writes the media type of the configuration instead.
+    /// Lists the manifests that refer to `digest`, from the referrers API or else the fallback tag.
+    /// The artifact types in the list are unreliable: cosign 3 writes the media type of the
+    /// configuration instead.
     pub async fn referrers(&self, digest: &str) -> Result<Vec<Descriptor>> {
         if let Some(referrers) = self.api_referrers(digest).await? {
             return Ok(referrers);
@@ -58,7 +60,8 @@ impl Repository {
         Ok(referrers_index(fallback)?.manifests)
     }
 
-    /// Uploads a manifest that has a subject, and adds it to the fallback tag if the registry has no referrers API.
+    /// Uploads a manifest that has a subject, and adds it to the fallback tag if the registry has
+    /// no referrers API.
     pub async fn put_referrer(&self, manifest: &RemoteManifest) -> Result<()> {
         let artifact = manifest.artifact()?;
         let Some(subject) = artifact.subject else {
@@ -80,7 +83,8 @@ impl Repository {
         self.update_tag(&fallback_tag(&subject.digest), update).await
     }
 
-    /// Fetches the manifests of all signatures, attestations and other artifacts that are attached to `digest`.
+    /// Fetches the manifests of all signatures, attestations and other artifacts that are attached
+    /// to `digest`.
     pub async fn attachments(&self, digest: &str) -> Result<Vec<Attachment>> {
         let over_limit = |subject: &str, limit| ImageError::LimitExceeded {
             subject: format!("the {subject} of the artifacts that are attached to {digest}"),
@@ -133,7 +137,8 @@ fn referrers_index(manifest: Option<RemoteManifest>) -> Result<Index> {
     parse_json(&manifest.content, "index of referrers")
 }
 
-/// Returns the content of a fallback tag with `entry` added, or `None` if it already contains the entry.
+/// Returns the content of a fallback tag with `entry` added, or `None` if it already contains the
+/// entry.
 fn add_referrer(
     current: Option<RemoteManifest>,
     entry: &Descriptor,

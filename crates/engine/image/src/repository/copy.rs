@@ -1,4 +1,5 @@
-//! Copies an image between repositories, with its platforms and attached artifacts. Digests are preserved.
+//! Copies an image between repositories, with its platforms and attached artifacts. Digests are
+//! preserved.
 
 use std::collections::HashSet;
 use std::future::ready;
@@ -29,8 +30,8 @@ pub struct CopyResult {
 }
 
 impl Repository {
-    /// Copies the image of this reference to `destination`. The tag is set last, so it never refers to an image whose
-    /// signatures are missing.
+    /// Copies the image of this reference to `destination`. The tag is set last, so it never refers
+    /// to an image whose signatures are missing.
     pub async fn copy_to(&self, destination: &Self, tag: Option<&str>) -> Result<CopyResult> {
         match self.copy_once(destination, tag).await {
             // Garbage collection may have removed a blob that existed when the copy checked it.
@@ -63,7 +64,8 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// Copies a manifest by digest, after its content and before its attachments, as registries require.
+    /// Copies a manifest by digest, after its content and before its attachments, as registries
+    /// require.
     fn copy_tree<'s>(
         &'s mut self,
         manifest: &'s RemoteManifest,
@@ -172,12 +174,14 @@ impl Copier<'_> {
     }
 }
 
-/// Returns whether a layer is stored outside of registries, like the base layers of older Windows images.
+/// Returns whether a layer is stored outside of registries, like the base layers of older Windows
+/// images.
 fn is_foreign(blob: &Descriptor) -> bool {
     blob.media_type.contains(".foreign.") || blob.media_type.contains(".nondistributable.")
 }
 
-/// Returns the content of a cosign tag with the layers of `source` added, or `None` if it has all of them.
+/// Returns the content of a cosign tag with the layers of `source` added, or `None` if it has all
+/// of them.
 fn merge_layers(
     current: Option<RemoteManifest>,
     source: &RemoteManifest,

@@ -82,8 +82,8 @@ pub(crate) fn header(kind: EntryType, name: &str, link: &str, size: u64) -> Head
     header
 }
 
-/// Builds a single-image Docker archive. Each element of `layers` pairs the uncompressed tar with the bytes stored in
-/// the archive.
+/// Builds a single-image Docker archive. Each element of `layers` pairs the uncompressed tar with
+/// the bytes stored in the archive.
 pub(crate) fn docker_archive(tag: &str, layers: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let diff_ids: Vec<String> = layers.iter().map(|(plain, _)| from_bytes(plain)).collect();
     let config = serde_json::json!({

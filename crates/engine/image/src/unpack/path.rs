@@ -12,7 +12,8 @@ use crate::excerpt;
 const MAX_PATH_LEN: usize = 4095;
 const MAX_NAME_LEN: usize = 255;
 
-/// Normalized path relative to the layer root, without `.`, `..` or a leading `/`. A path without a name refers to the root.
+/// Normalized path relative to the layer root, without `.`, `..` or a leading `/`. A path without a
+/// name refers to the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EntryPath {
     parent: PathBuf,
@@ -20,7 +21,8 @@ pub(super) struct EntryPath {
 }
 
 impl EntryPath {
-    /// Parses an entry path, rejecting `..`. A leading `/` refers to the layer root, as in other container engines.
+    /// Parses an entry path, rejecting `..`. A leading `/` refers to the layer root, as in other
+    /// container engines.
     pub(super) fn parse(raw: &[u8]) -> Result<Self> {
         let reject = |reason: &str| ImageError::UnsafeEntry {
             path: excerpt(raw),
@@ -77,7 +79,8 @@ impl EntryPath {
         Self::parse(self.parent.as_os_str().as_bytes())
     }
 
-    /// Returns the path of `name` in the same directory. Fails unless `name` is a single normal component.
+    /// Returns the path of `name` in the same directory. Fails unless `name` is a single normal
+    /// component.
     pub(super) fn sibling(&self, name: &[u8]) -> Result<Self> {
         let mut sibling = Self::parse(name)?;
         if sibling.name.is_none() || !sibling.parent.as_os_str().is_empty() {

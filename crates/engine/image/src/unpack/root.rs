@@ -1,7 +1,7 @@
 //! Creates layer files confined to a root directory.
 //!
-//! Parent directories are opened with `openat2(RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)`, so symlinks in the archive
-//! cannot be used to escape the root. The final path component is never followed.
+//! Parent directories are opened with `openat2(RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS)`, so symlinks
+//! in the archive cannot be used to escape the root. The final path component is never followed.
 
 use std::ffi::{CString, OsStr};
 use std::fs::File;
@@ -45,7 +45,8 @@ pub(super) enum SpecialFile {
     Block((u32, u32)),
 }
 
-/// Handle to a layer's root directory. Caches the most recent parent descriptor because most archives are sorted by directory.
+/// Handle to a layer's root directory. Caches the most recent parent descriptor because most
+/// archives are sorted by directory.
 pub(super) struct LayerRoot {
     root: OwnedFd,
     last_parent: Option<(PathBuf, OwnedFd)>,
@@ -87,7 +88,8 @@ impl LayerRoot {
                 with_entry_context(path, "replace", unlinked)?;
                 with_entry_context(path, "create", mkdirat(parent, name, Mode::S_IRWXU))?;
 
-                // The replaced whiteout hid the directory in lower layers, so the new directory must be opaque.
+                // The replaced whiteout hid the directory in lower layers, so the new directory
+                // must be opaque.
                 if existing.as_ref().is_some_and(is_whiteout) {
                     set_xattr(&open_dir(parent, name, path)?, OPAQUE_XATTR.as_bytes(), b"y", path)?;
                 }
@@ -278,7 +280,8 @@ impl LayerRoot {
 
     /// Like [`Self::open_beneath`], but creates missing directories, which archives may omit.
     fn create_beneath(&mut self, path: &Path) -> nix::Result<OwnedFd> {
-        // Search upward from the leaf: a path can have 2,000 components, and entries usually share existing ancestors.
+        // Search upward from the leaf: a path can have 2,000 components, and entries usually share
+        // existing ancestors.
         let mut missing = Vec::new();
         let mut dir = path;
         let mut parent = loop {
@@ -345,7 +348,8 @@ fn open_dir(parent: BorrowedFd<'_>, name: &OsStr, path: &EntryPath) -> Result<Ow
     with_entry_context(path, "open", openat(parent, name, flags, Mode::empty()))
 }
 
-/// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears setuid bits and capabilities.
+/// Applies the owner, mode and extended attributes. The owner is set first because `chown` clears
+/// setuid bits and capabilities.
 fn apply_metadata(fd: &impl AsFd, path: &EntryPath, meta: &Meta) -> Result<()> {
     let fd = fd.as_fd();
     let uid = Some(Uid::from_raw(meta.uid));

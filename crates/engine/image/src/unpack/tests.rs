@@ -1,4 +1,5 @@
-//! Unpack tests with malicious and well-formed layers. Requires root to set owners and create devices.
+//! Unpack tests with malicious and well-formed layers. Requires root to set owners and create
+//! devices.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};

@@ -15,7 +15,8 @@ use crate::origin::Origin;
 /// Maximum size of a datagram in bytes, which fits in an Ethernet frame.
 const DATAGRAM_SIZE: usize = 1420;
 const CHUNK_MAGIC: [u8; 2] = [0x1e, 0x0f];
-/// Size of a chunk's header: the magic bytes, the message ID, the chunk's index and the number of chunks.
+/// Size of a chunk's header: the magic bytes, the message ID, the chunk's index and the number of
+/// chunks.
 const CHUNK_HEADER_SIZE: usize = 12;
 
 /// Encoder for GELF.

@@ -55,7 +55,8 @@ impl Encoder for Loki {
     fn encode(&mut self, lines: &[LogLine]) -> io::Result<Payload> {
         let mut streams = BTreeMap::new();
         for line in lines {
-            // Loki discards a line that has the time and text of the previous one, and lines of one read share their time.
+            // Loki discards a line that has the time and text of the previous one, and lines of one
+            // read share their time.
             self.last_time = line.time.max(self.last_time + 1);
             let stream = streams.entry(is_error(line)).or_insert_with(|| {
                 let mut labels = self.labels.clone();

@@ -7,8 +7,8 @@ use super::Plugins;
 use crate::error::Result;
 
 impl Plugins {
-    /// Fails if the policy rejects the plugin that was pulled as `name` and has this digest. The digest is empty for a
-    /// plugin from an archive.
+    /// Fails if the policy rejects the plugin that was pulled as `name` and has this digest. The
+    /// digest is empty for a plugin from an archive.
     pub(super) async fn admit(
         &self,
         name: &str,

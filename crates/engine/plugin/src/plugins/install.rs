@@ -1,5 +1,5 @@
-//! Installation of plugins from a registry or an archive. Content is unpacked into a directory that is deleted unless a record
-//! that refers to it is written.
+//! Installation of plugins from a registry or an archive. Content is unpacked into a directory that
+//! is deleted unless a record that refers to it is written.
 
 use std::fs;
 use std::io::Read;
@@ -39,7 +39,8 @@ struct Content {
 }
 
 impl Plugins {
-    /// Returns the privileges that a plugin in a registry requires. Downloads only its manifest and config.
+    /// Returns the privileges that a plugin in a registry requires. Downloads only its manifest and
+    /// config.
     pub async fn privileges(
         &self,
         remote: &str,
@@ -49,7 +50,8 @@ impl Plugins {
         Ok(privilege::required(&config::parse(&plugin.config)?))
     }
 
-    /// Installs a disabled plugin from a registry and returns its digest. `progress` must not block.
+    /// Installs a disabled plugin from a registry and returns its digest. `progress` must not
+    /// block.
     pub async fn pull(
         &self,
         name: &str,
@@ -65,7 +67,8 @@ impl Plugins {
         Ok(digest)
     }
 
-    /// Replaces the content of a disabled plugin and returns the new digest. Its volumes and settings are kept.
+    /// Replaces the content of a disabled plugin and returns the new digest. Its volumes and
+    /// settings are kept.
     pub async fn upgrade(
         &self,
         name: &str,
@@ -90,7 +93,8 @@ impl Plugins {
         Ok(digest)
     }
 
-    /// Installs a disabled plugin from a tar archive, optionally compressed, that contains `config.json` and `rootfs`.
+    /// Installs a disabled plugin from a tar archive, optionally compressed, that contains
+    /// `config.json` and `rootfs`.
     pub async fn create(
         &self,
         name: &str,
@@ -185,7 +189,8 @@ impl Plugins {
     }
 }
 
-/// Validates an unpacked archive and returns its config. Symlinks are rejected, because they could refer to host files.
+/// Validates an unpacked archive and returns its config. Symlinks are rejected, because they could
+/// refer to host files.
 fn read_unpacked(dir: &Path) -> Result<PluginConfig> {
     let has_config = fs::symlink_metadata(dir.join(CONFIG_FILE)).is_ok_and(|file| file.is_file());
     let has_rootfs = fs::symlink_metadata(dir.join(ROOTFS_DIR)).is_ok_and(|file| file.is_dir());

@@ -1,7 +1,8 @@
 //! Device access control for cgroups.
 //!
-//! cgroup v1 uses a list of rules. On cgroup v2, the kernel runs a BPF filter on each device access, and this module
-//! assembles the filter from the same rules. Loading it directly avoids a dependency on libbpf.
+//! cgroup v1 uses a list of rules. On cgroup v2, the kernel runs a BPF filter on each device
+//! access, and this module assembles the filter from the same rules. Loading it directly avoids a
+//! dependency on libbpf.
 
 use std::fs::{self, File};
 use std::io;
@@ -61,7 +62,8 @@ const LICENSE: &std::ffi::CStr = c"MIT";
 
 /// Restricts a v2 cgroup to the `allowed` devices.
 pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
-    // Before Linux 5.11, BPF filters count as locked memory. The limit must be restored, because the container inherits it.
+    // Before Linux 5.11, BPF filters count as locked memory. The limit must be restored, because
+    // the container inherits it.
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
     let loaded = load_program(&assemble(allowed));
@@ -100,7 +102,8 @@ fn number_or_wildcard(number: Option<u32>) -> String {
     }
 }
 
-/// Assembles a filter that loads the access context into registers, tries each rule, and denies access if none matches.
+/// Assembles a filter that loads the access context into registers, tries each rule, and denies
+/// access if none matches.
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
     let mut insns = vec![
         // The first field has the access bits in its upper half and the device type in its lower.
@@ -211,7 +214,8 @@ fn load_program(insns: &[Instruction]) -> io::Result<OwnedFd> {
 }
 
 fn bpf<T>(command: libc::c_long, attributes: &T) -> io::Result<i32> {
-    // SAFETY: the kernel reads `size_of::<T>()` initialized bytes and copies any referenced data before returning.
+    // SAFETY: the kernel reads `size_of::<T>()` initialized bytes and copies any referenced data
+    // before returning.
     let raw = unsafe { libc::syscall(libc::SYS_bpf, command, attributes, size_of::<T>()) };
     match i32::try_from(raw) {
         Ok(raw) if raw >= 0 => Ok(raw),
@@ -219,7 +223,8 @@ fn bpf<T>(command: libc::c_long, attributes: &T) -> io::Result<i32> {
     }
 }
 
-/// Returns the file descriptor as the `u32` that the kernel expects. Open descriptors are never negative.
+/// Returns the file descriptor as the `u32` that the kernel expects. Open descriptors are never
+/// negative.
 fn raw_fd(file: &impl AsRawFd) -> u32 {
     file.as_raw_fd().unsigned_abs()
 }

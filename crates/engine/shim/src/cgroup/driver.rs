@@ -66,7 +66,8 @@ impl Layout {
         Self::select(requested, parent, || Ok(())).map(drop)
     }
 
-    /// Without a requested driver, a parent that is a path selects cgroupfs, because only that driver can use it.
+    /// Without a requested driver, a parent that is a path selects cgroupfs, because only that
+    /// driver can use it.
     fn select(
         requested: Option<Driver>,
         parent: &str,
@@ -104,7 +105,8 @@ impl Layout {
         }
     }
 
-    /// Returns the cgroup of the container `id`. `requested` is the container's parent cgroup, or empty.
+    /// Returns the cgroup of the container `id`. `requested` is the container's parent cgroup, or
+    /// empty.
     pub fn container_cgroup(&self, requested: &str, id: &str) -> Result<String, DriverError> {
         if requested.is_empty() {
             return Ok(self.default_cgroup(id));
@@ -118,7 +120,8 @@ impl Layout {
         Ok(scope::container_cgroup(&slice, id))
     }
 
-    /// Returns a placeholder cgroup whose parent exists and has the controllers that containers get.
+    /// Returns a placeholder cgroup whose parent exists and has the controllers that containers
+    /// get.
     pub fn probe_cgroup(&self) -> String {
         match self {
             Self::Cgroupfs(_) => self.default_cgroup("any"),

@@ -2,13 +2,16 @@
 
 /// The daemon's default parent cgroup.
 pub const DEFAULT_PARENT: &str = "swarmd";
-/// Parent of the containers that do not request one. Monitoring tools recognize containers by `docker/<ID>`.
+/// Parent of the containers that do not request one. Monitoring tools recognize containers by
+/// `docker/<ID>`.
 pub(super) const CONTAINER_PARENT: &str = "docker";
 
-/// Returns the absolute cgroup path of the container `id`. `requested` is the container's parent cgroup, or empty.
+/// Returns the absolute cgroup path of the container `id`. `requested` is the container's parent
+/// cgroup, or empty.
 ///
-/// As in Docker, a requested parent is relative to the root of the hierarchy, so that it can name a cgroup that the
-/// administrator has configured. If the daemon has a custom parent, such as a delegated cgroup, that parent is the root.
+/// As in Docker, a requested parent is relative to the root of the hierarchy, so that it can name a
+/// cgroup that the administrator has configured. If the daemon has a custom parent, such as a
+/// delegated cgroup, that parent is the root.
 pub fn for_container(daemon_parent: &str, requested: &str, id: &str) -> String {
     let mut path = components(daemon_parent);
     if requested.is_empty() {

@@ -54,8 +54,8 @@ impl Cgroup {
         }
     }
 
-    /// Moves the calling process, which must be single-threaded, into the cgroup. On cgroup v2, this waits for an RCU
-    /// grace period, which takes 10 ms or more.
+    /// Moves the calling process, which must be single-threaded, into the cgroup. On cgroup v2,
+    /// this waits for an RCU grace period, which takes 10 ms or more.
     pub fn enter(&self) -> io::Result<()> {
         match &self.0 {
             Location::V1(hierarchies) => hierarchies.enter(),

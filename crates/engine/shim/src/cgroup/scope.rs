@@ -1,4 +1,5 @@
-//! The systemd cgroup driver, which runs each container and its shim in a transient, delegated scope.
+//! The systemd cgroup driver, which runs each container and its shim in a transient, delegated
+//! scope.
 //!
 //! ```text
 //! system.slice/swarmd-SHORT_ID.scope      managed by systemd
@@ -6,7 +7,8 @@
 //! └─ docker/ID                            the container, with its limits and device rules
 //! ```
 //!
-//! systemd never writes below a delegated scope, so the container's cgroup is managed as with the cgroupfs driver.
+//! systemd never writes below a delegated scope, so the container's cgroup is managed as with the
+//! cgroupfs driver.
 
 mod bus;
 mod message;
@@ -25,11 +27,12 @@ use super::{PROCS_FILE, ROOT, process_cgroup};
 use crate::error::{Context, OperationError};
 
 const UNIT_SUFFIX: &str = ".scope";
-/// Number of characters of the container ID in the unit name, as in `docker ps`. With the full ID, monitoring tools
-/// would report the scope as a second container.
+/// Number of characters of the container ID in the unit name, as in `docker ps`. With the full ID,
+/// monitoring tools would report the scope as a second container.
 const SHORT_ID_LEN: usize = 12;
 const SHIM_LEAF: &str = "shim";
-/// Units that stop before the scope does, so that the daemon stops containers at shutdown even if their slice is stopping.
+/// Units that stop before the scope does, so that the daemon stops containers at shutdown even if
+/// their slice is stopping.
 const DAEMON_UNITS: &[&str] = &["swarmd.service", "swarmd-shutdown.service"];
 /// Time for the scope of the container's previous run to disappear before it is stopped.
 const PREVIOUS_SCOPE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +63,8 @@ pub enum ScopeError {
     Operation(#[from] OperationError),
 }
 
-/// Checks that systemd is the init process of the caller's PID and cgroup namespaces and accepts connections.
+/// Checks that systemd is the init process of the caller's PID and cgroup namespaces and accepts
+/// connections.
 pub fn check_systemd() -> Result<(), SystemdUnavailable> {
     let pid = bus::systemd_pid().map_err(SystemdUnavailable::Unreachable)?;
     if pid != 1 || process_cgroup("1").as_deref() != Some("/init.scope") {
@@ -92,7 +96,8 @@ pub struct Scope<'a> {
 }
 
 impl<'a> Scope<'a> {
-    /// Returns the scope of a container's cgroup, or `None` if the cgroup belongs to the cgroupfs driver.
+    /// Returns the scope of a container's cgroup, or `None` if the cgroup belongs to the cgroupfs
+    /// driver.
     pub fn of(cgroup: &'a str) -> Option<Self> {
         // The expected form is `SLICE/UNIT/docker/LEAF`.
         let (parent, leaf) = cgroup.rsplit_once('/')?;
@@ -104,14 +109,15 @@ impl<'a> Scope<'a> {
         is_scope.then_some(Self { path, unit, slice, leaf })
     }
 
-    /// Returns a cgroup in a separate scope. `suffix` starts with a dash and is appended to both names.
+    /// Returns a cgroup in a separate scope. `suffix` starts with a dash and is appended to both
+    /// names.
     pub fn sibling_cgroup(&self, suffix: &str) -> String {
         let stem = self.path.strip_suffix(UNIT_SUFFIX).unwrap_or(self.path);
         format!("{stem}{suffix}{UNIT_SUFFIX}/{CONTAINER_PARENT}/{}{suffix}", self.leaf)
     }
 
-    /// Starts the scope with the calling process as its shim, and prepares the ancestors of the container's cgroup.
-    /// systemd removes the scope when its last process exits.
+    /// Starts the scope with the calling process as its shim, and prepares the ancestors of the
+    /// container's cgroup. systemd removes the scope when its last process exits.
     pub fn enter(&self) -> Result<(), ScopeError> {
         self.start().with_context(|| format!("failed to start systemd unit {}", self.unit))?;
         if !self.contains_caller() {
@@ -170,7 +176,8 @@ impl<'a> Scope<'a> {
                 ("Delegate", Value::Bool(true)),
                 // The container's cgroup has its own limit.
                 ("TasksMax", Value::U64(u64::MAX)),
-                // By default, systemd would send SIGTERM to the container as soon as the host starts to shut down.
+                // By default, systemd would send SIGTERM to the container as soon as the host
+                // starts to shut down.
                 ("DefaultDependencies", Value::Bool(false)),
                 ("Before", Value::Strings(DAEMON_UNITS)),
                 ("CollectMode", Value::String("inactive-or-failed")),

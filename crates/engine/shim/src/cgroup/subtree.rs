@@ -1,8 +1,9 @@
 //! Enables controllers for container cgroups in a cgroup v2 hierarchy.
 //!
-//! Every ancestor must enable the controllers in `cgroup.subtree_control`, and a cgroup that does so cannot contain
-//! processes. If the daemon runs in such a cgroup, because it is PID 1 of a container or the cgroup was delegated to it,
-//! all processes in that cgroup are moved to a new leaf cgroup.
+//! Every ancestor must enable the controllers in `cgroup.subtree_control`, and a cgroup that does
+//! so cannot contain processes. If the daemon runs in such a cgroup, because it is PID 1 of a
+//! container or the cgroup was delegated to it, all processes in that cgroup are moved to a new
+//! leaf cgroup.
 
 use std::fs;
 use std::io;
@@ -29,8 +30,8 @@ pub enum SubtreeError {
     Io { group: String, source: io::Error },
 }
 
-/// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers in every cgroup along
-/// the path.
+/// Creates the cgroup `parent` under the mount point `root`, and enables the available controllers
+/// in every cgroup along the path.
 pub fn prepare(root: &Path, caller_cgroup: &str, parent: &str) -> Result<(), SubtreeError> {
     let caller_cgroup = root.join(caller_cgroup.trim_start_matches('/'));
     let mut group = root.to_owned();
@@ -65,8 +66,8 @@ fn enable_controllers(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeE
 
     move_to_leaf(group, caller_cgroup)?;
     for name in missing {
-        // Enable the controllers individually, because one may be bound to a v1 hierarchy and fail. Containers that
-        // require a missing controller are rejected later.
+        // Enable the controllers individually, because one may be bound to a v1 hierarchy and fail.
+        // Containers that require a missing controller are rejected later.
         if let Err(error) = fs::write(&control, format!("+{name}")) {
             tracing::debug!(
                 group = %group.display(), controller = name, %error,

@@ -1,4 +1,5 @@
-//! Resource usage statistics of a container. cgroup v1 and v2 expose the same values in different files.
+//! Resource usage statistics of a container. cgroup v1 and v2 expose the same values in different
+//! files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -93,9 +94,11 @@ pub fn usage(cgroup: &str) -> Usage {
     }
 }
 
-/// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not exist.
+/// Reads the CPU and memory usage of each cgroup, in order. Values are 0 for cgroups that do not
+/// exist.
 pub fn basic_usage<'a>(cgroups: impl Iterator<Item = &'a str>) -> Vec<BasicUsage> {
-    // The mount table is not read, and no file is searched for: both cost more than reading the statistics.
+    // The mount table is not read, and no file is searched for: both cost more than reading the
+    // statistics.
     let is_unified = is_unified();
 
     cgroups
@@ -262,7 +265,8 @@ fn parse_io_stat(line: &str) -> Option<DiskUsage> {
     Some(usage)
 }
 
-/// Parses cgroup v1 statistics: lines such as `8:0 Read 1` and `8:0 Write 2` for each device, followed by a total.
+/// Parses cgroup v1 statistics: lines such as `8:0 Read 1` and `8:0 Write 2` for each device,
+/// followed by a total.
 fn parse_blkio_stat(text: &str) -> Vec<DiskUsage> {
     let mut by_device: BTreeMap<(u64, u64), DiskUsage> = BTreeMap::new();
     for line in text.lines() {

@@ -59,7 +59,8 @@ impl Hierarchies {
         Ok(())
     }
 
-    /// Moves the calling thread into the cgroups. Moving any other thread, or a process, waits for an RCU grace period.
+    /// Moves the calling thread into the cgroups. Moving any other thread, or a process, waits for
+    /// an RCU grace period.
     pub fn enter(&self) -> io::Result<()> {
         for (_, group) in &self.0 {
             write(group, super::TASKS_FILE, 0)?;
@@ -95,7 +96,8 @@ impl Hierarchies {
         let swap = memory.limit_with_swap;
         match self.set(MEMORY_LIMIT, limit) {
             Ok(()) => self.set(SWAP_LIMIT, swap)?,
-            // The limit must not exceed the limit for memory plus swap, so that one has to be raised first.
+            // The limit must not exceed the limit for memory plus swap, so that one has to be
+            // raised first.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && swap.is_some() => {
                 self.set(SWAP_LIMIT, swap)?;
                 self.set(MEMORY_LIMIT, limit)?;
@@ -128,7 +130,8 @@ impl Hierarchies {
     }
 }
 
-/// Copies the parent's value to an empty cpuset file, because an empty cpuset accepts no processes. Returns the value.
+/// Copies the parent's value to an empty cpuset file, because an empty cpuset accepts no processes.
+/// Returns the value.
 fn inherit(group: &Path, file: &str) -> io::Result<String> {
     let value = fs::read_to_string(group.join(file))?;
     if !value.trim().is_empty() {

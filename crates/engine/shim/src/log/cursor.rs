@@ -13,8 +13,8 @@ use super::{LogLine, LogOptions, Segment};
 const BUFFER_SIZE: usize = 64 << 10;
 /// Number of streams in a log, including the engine stream.
 const STREAM_COUNT: usize = 3;
-/// Maximum number of unrelated records to skip when searching backward for the start of a split line. Fragments of a
-/// line are written close together.
+/// Maximum number of unrelated records to skip when searching backward for the start of a split
+/// line. Fragments of a line are written close together.
 const MAX_SKIPPED_RECORDS: u32 = 64;
 
 /// A position in a log. It stays valid across rotations and restarts, so it can be stored.
@@ -22,8 +22,8 @@ const MAX_SKIPPED_RECORDS: u32 = 64;
 pub struct Position {
     segment: Segment,
     offset: u64,
-    /// Number of records before this position, including those that rotation has deleted. Not valid for a cursor
-    /// created by [`Cursor::before_end`].
+    /// Number of records before this position, including those that rotation has deleted. Not valid
+    /// for a cursor created by [`Cursor::before_end`].
     pub record: u64,
 }
 
@@ -53,12 +53,14 @@ pub struct Batch {
 #[derive(Debug)]
 pub struct Cursor {
     position: Position,
-    /// The current segment. It is kept open so that it can be read to the end after rotation has deleted it.
+    /// The current segment. It is kept open so that it can be read to the end after rotation has
+    /// deleted it.
     file: Option<File>,
 }
 
 impl Cursor {
-    /// Creates a cursor at `position`. If that was deleted, the cursor continues with the oldest record.
+    /// Creates a cursor at `position`. If that was deleted, the cursor continues with the oldest
+    /// record.
     pub fn new(position: Position) -> Self {
         Self { position, file: None }
     }

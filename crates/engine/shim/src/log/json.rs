@@ -1,7 +1,8 @@
-//! The record format of Docker's `json-file` driver: `{"log":"text\n","stream":"stdout","attrs":{…},"time":"…"}`.
+//! The record format of Docker's `json-file` driver:
+//! `{"log":"text\n","stream":"stdout","attrs":{…},"time":"…"}`.
 //!
-//! Two fields are extensions, which other readers ignore. `raw` holds the data in hexadecimal if it is not valid UTF-8,
-//! and `notice` marks a message from the engine.
+//! Two fields are extensions, which other readers ignore. `raw` holds the data in hexadecimal if it
+//! is not valid UTF-8, and `notice` marks a message from the engine.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use serde::Deserialize;
 
 use super::{LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, Record};
 
-/// Upper bound for the size of a record. Escaping expands a byte to at most six, and `raw` adds two.
+/// Upper bound for the size of a record. Escaping expands a byte to at most six, and `raw` adds
+/// two.
 const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
 /// Number of bytes that are first searched for the start of a record.
 const INITIAL_WINDOW: u64 = 512;
@@ -121,7 +123,8 @@ impl Decoder {
         }
     }
 
-    /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can cause.
+    /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can
+    /// cause.
     fn decode(&mut self, start: usize) -> Option<LogLine> {
         let fields: Fields<'_> = serde_json::from_slice(&self.buffer[start..]).ok()?;
 

@@ -1,7 +1,7 @@
 //! The files of the `json-file` driver: `ID-json.log`, `ID-json.log.1` and so on.
 //!
-//! They are hard links to the log's segments. Log shippers see Docker's names and rotation by rename, while the engine's
-//! readers see names that never change, and the data is stored once.
+//! They are hard links to the log's segments. Log shippers see Docker's names and rotation by
+//! rename, while the engine's readers see names that never change, and the data is stored once.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -49,10 +49,12 @@ pub(super) fn link(segment: &Path, path: &Path) -> io::Result<()> {
     fs::hard_link(segment, path)
 }
 
-/// Renames `path` to `path.1`, `path.1` to `path.2` and so on. The file after `path.{count}` is deleted.
+/// Renames `path` to `path.1`, `path.1` to `path.2` and so on. The file after `path.{count}` is
+/// deleted.
 pub(super) fn rotate(path: &Path, count: usize) {
-    // Users delete these files to free disk space, so any of them may be missing. Other errors must not stop logging either.
-    // They cost a log shipper one rotated file, but not the engine's readers, which open the segments.
+    // Users delete these files to free disk space, so any of them may be missing. Other errors must
+    // not stop logging either. They cost a log shipper one rotated file, but not the engine's
+    // readers, which open the segments.
     let _ = fs::remove_file(rotated_path(path, count));
     for number in (0..count).rev() {
         let _ = fs::rename(rotated_path(path, number), rotated_path(path, number + 1));

@@ -36,7 +36,8 @@ impl LineSplitter {
         }
     }
 
-    /// Emits partial records while the line exceeds [`MAX_PAYLOAD_SIZE`]. Returns the remaining bytes.
+    /// Emits partial records while the line exceeds [`MAX_PAYLOAD_SIZE`]. Returns the remaining
+    /// bytes.
     fn emit_full_records<'a>(
         &mut self,
         mut bytes: &'a [u8],
@@ -51,7 +52,8 @@ impl LineSplitter {
         bytes
     }
 
-    /// Emits the pending bytes followed by `last`. Most lines arrive in a single read and are copied only once.
+    /// Emits the pending bytes followed by `last`. Most lines arrive in a single read and are
+    /// copied only once.
     fn emit_record(&mut self, last: &[u8], partial: bool, now: u64, log: &mut Writer) {
         if self.pending.is_empty() {
             return log.push(now, self.stream, partial, last);

@@ -1,5 +1,5 @@
-//! Log writer used by the shim. Write errors are not propagated: the output is dropped, and the number of dropped bytes
-//! is reported in the log later.
+//! Log writer used by the shim. Write errors are not propagated: the output is dropped, and the
+//! number of dropped bytes is reported in the log later.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
@@ -15,8 +15,8 @@ use super::{LogStream, Segment};
 
 /// Interval between disk space checks, in nanoseconds.
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
-/// Size at which buffered records are written. A record is much larger than a short line, so the records of one read
-/// would not fit in the shim's memory.
+/// Size at which buffered records are written. A record is much larger than a short line, so the
+/// records of one read would not fit in the shim's memory.
 const BUFFER_SIZE: usize = 32 << 10;
 
 /// Appends records and rotates segments according to the size and count limits.
@@ -45,8 +45,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer that continues the log in `dir`. `max_size` is the size in bytes at which a segment is rotated; 0
-    /// disables logging. At least one segment is retained.
+    /// Creates a writer that continues the log in `dir`. `max_size` is the size in bytes at which a
+    /// segment is rotated; 0 disables logging. At least one segment is retained.
     pub fn new(dir: PathBuf, max_size: u64, max_files: u32, settings: WriterSettings) -> Self {
         let newest = Segment::list(&dir).pop();
         let mut writer = Self {
@@ -124,7 +124,8 @@ impl Writer {
         is_written
     }
 
-    /// Returns whether the disk is low on space. Output is then dropped to preserve space for more important writes.
+    /// Returns whether the disk is low on space. Output is then dropped to preserve space for more
+    /// important writes.
     fn is_under_disk_pressure(&mut self, now: u64) -> bool {
         if now.abs_diff(self.last_disk_check) >= CHECK_INTERVAL_NANOS {
             self.last_disk_check = now;
@@ -153,7 +154,8 @@ impl Writer {
             return true;
         }
 
-        // Remove the incomplete record. The file is shorter than expected if a user has truncated it.
+        // Remove the incomplete record. The file is shorter than expected if a user has truncated
+        // it.
         if file.metadata().is_ok_and(|metadata| metadata.len() > self.segment_size) {
             let _ = file.set_len(self.segment_size);
         }

@@ -1,5 +1,6 @@
-//! Device access rules. Containers can use the standard safe devices in `/dev` and any explicitly granted devices. They
-//! can also create device nodes, but that does not grant access to the devices. `cgroup::device` enforces the rules.
+//! Device access rules. Containers can use the standard safe devices in `/dev` and any explicitly
+//! granted devices. They can also create device nodes, but that does not grant access to the
+//! devices. `cgroup::device` enforces the rules.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -46,7 +47,8 @@ const DEFAULT_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom",
 /// Valid access strings in the kernel's order.
 const ACCESS_MODES: [&str; 7] = ["r", "w", "m", "rw", "rm", "wm", "rwm"];
 
-/// Returns the devices below `device` if it is a directory such as `/dev/dri`, and otherwise the device itself.
+/// Returns the devices below `device` if it is a directory such as `/dev/dri`, and otherwise the
+/// device itself.
 pub fn expand(device: &Device) -> Vec<Device> {
     if !device.source.is_dir() {
         return vec![device.clone()];
@@ -78,7 +80,8 @@ pub fn rules(devices: &Devices) -> Vec<Rule> {
     rules
 }
 
-/// Normalizes an access string to the kernel's order. Returns `None` if it is empty or contains an invalid flag.
+/// Normalizes an access string to the kernel's order. Returns `None` if it is empty or contains an
+/// invalid flag.
 pub fn normalize_access(flags: &str) -> Option<&'static str> {
     if !flags.chars().all(|flag| "rwm".contains(flag)) {
         return None;
@@ -108,8 +111,8 @@ pub struct DeviceNode {
     pub gid: u32,
 }
 
-/// Resolves a node's attributes, using the host device for unspecified values. Returns `None` if the type or numbers are
-/// unspecified and the source is not a device.
+/// Resolves a node's attributes, using the host device for unspecified values. Returns `None` if
+/// the type or numbers are unspecified and the source is not a device.
 pub fn resolve_node(device: &Device) -> Option<DeviceNode> {
     let requested = &device.file;
     let host = host_node(&device.source);
@@ -189,7 +192,8 @@ fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
     nodes
 }
 
-/// Converts a user-supplied rule. The device type `a` (all) yields one rule for character devices and one for block devices.
+/// Converts a user-supplied rule. The device type `a` (all) yields one rule for character devices
+/// and one for block devices.
 fn expand_rule(rule: &DeviceRule) -> Vec<Rule> {
     let kinds: &[char] = if rule.kind == 'a' { &['c', 'b'] } else { &[rule.kind] };
     let Some(access) = normalize_access(&rule.access) else { return Vec::new() };

@@ -1,5 +1,5 @@
-//! Default seccomp allowlist, following Docker's profile. Unlisted system calls fail with `EPERM`. The shim compiles and
-//! loads the filter (`shim::seccomp`).
+//! Default seccomp allowlist, following Docker's profile. Unlisted system calls fail with `EPERM`.
+//! The shim compiles and loads the filter (`shim::seccomp`).
 
 /// Condition on a system call argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,9 +86,10 @@ const CLONE_NAMESPACES: u64 = 0x7E02_0000;
 /// Allowed `personality(2)` execution domains, plus the query value.
 const PERSONALITIES: &[u64] = &[0x0, 0x0008, 0x0002_0000, 0x0002_0008, 0xffff_ffff];
 
-/// Allowed socket address families as (mask, value) pairs. Excludes 38 (`AF_ALG`, the kernel crypto API), which has had
-/// privilege escalation vulnerabilities, and 40 (`AF_VSOCK`), which reaches the hypervisor regardless of network
-/// namespace. The kernel reads only the low 32 bits of the argument, so masks must not include more.
+/// Allowed socket address families as (mask, value) pairs. Excludes 38 (`AF_ALG`, the kernel crypto
+/// API), which has had privilege escalation vulnerabilities, and 40 (`AF_VSOCK`), which reaches the
+/// hypervisor regardless of network namespace. The kernel reads only the low 32 bits of the
+/// argument, so masks must not include more.
 const ALLOWED_FAMILIES: &[(u64, u64)] = &[
     (0xffff_ffe0, 0),
     (0xffff_fffc, 32),
@@ -107,8 +108,9 @@ pub fn is_family_allowed(family: u64) -> bool {
 /// Allow rule: a system call name and an optional condition.
 pub type AllowRule = (&'static str, Option<Condition>);
 
-/// Returns the allow rules for a container with these capabilities, and whether `clone3` must return `ENOSYS`. Filters
-/// cannot inspect the `clone3` flags, which are passed by pointer; `ENOSYS` causes C libraries to fall back to `clone`.
+/// Returns the allow rules for a container with these capabilities, and whether `clone3` must
+/// return `ENOSYS`. Filters cannot inspect the `clone3` flags, which are passed by pointer;
+/// `ENOSYS` causes C libraries to fall back to `clone`.
 pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
     let has_capability = |name: &str| capabilities.iter().any(|capability| capability == name);
 

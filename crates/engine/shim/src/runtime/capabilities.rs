@@ -56,8 +56,8 @@ pub fn drop_all() {
     let _ = set(0);
 }
 
-/// Restricts the bounding set to `mask` and clears the ambient set, so that this process and its children cannot gain
-/// other capabilities.
+/// Restricts the bounding set to `mask` and clears the ambient set, so that this process and its
+/// children cannot gain other capabilities.
 pub fn restrict_bounding_set(mask: u64) {
     for number in (0..CAPABILITY_BITS).filter(|number| mask & (1 << number) == 0) {
         // SAFETY: the call takes only integers. Unknown capability numbers fail harmlessly.

@@ -1,7 +1,8 @@
 //! Executes an additional command in a running container.
 //!
-//! A child of the shim joins the container's cgroup and namespaces, applies the same confinement as the main process,
-//! and forks again. The new process executes the command and is reparented to the shim, which reports its exit status.
+//! A child of the shim joins the container's cgroup and namespaces, applies the same confinement as
+//! the main process, and forks again. The new process executes the command and is reparented to the
+//! shim, which reports its exit status.
 
 use std::fs::File;
 use std::io::Read;
@@ -48,8 +49,9 @@ const PID_FD: RawFd = 4;
 /// Descriptor of the socket used to register the seccomp listener.
 const NOTIFIER_FD: RawFd = 5;
 
-/// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a working directory on an
-/// unreachable server would block the shim and prevent the container from being stopped.
+/// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a
+/// working directory on an unreachable server would block the shim and prevent the container from
+/// being stopped.
 const START_TIMEOUT_MS: u16 = 10_000;
 
 /// Running container in which to execute a command.
@@ -69,7 +71,8 @@ pub enum ExecKind<'a> {
     Files(&'a FileAction),
 }
 
-/// Spawns a command and returns once its process exists. If `streams` is `None`, stdout and stderr share one pipe.
+/// Spawns a command and returns once its process exists. If `streams` is `None`, stdout and stderr
+/// share one pipe.
 pub fn spawn(
     target: &ExecTarget<'_>,
     kind: ExecKind<'_>,
@@ -144,8 +147,9 @@ fn start(
     Ok((pid, status))
 }
 
-/// Fails with [`UNKNOWN_USER_CODE`] if `name` cannot be resolved in the container. The account files are untrusted, so a child
-/// process reads them from within the container's cgroup and namespaces.
+/// Fails with [`UNKNOWN_USER_CODE`] if `name` cannot be resolved in the container. The account
+/// files are untrusted, so a child process reads them from within the container's cgroup and
+/// namespaces.
 pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> {
     let (status, status_write) = pipe()?;
 
@@ -175,8 +179,8 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     }
 }
 
-/// Returns whether `pid` is a child of the shim. A container process with ptrace permission could obtain the pipe and
-/// write a host PID, which the shim would later kill.
+/// Returns whether `pid` is a child of the shim. A container process with ptrace permission could
+/// obtain the pipe and write a host PID, which the shim would later kill.
 fn is_child(pid: Pid) -> bool {
     let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     pid.as_raw() > 0 && waitid(Id::Pid(pid), flags).is_ok()
@@ -188,8 +192,9 @@ fn reported_failure(status: OwnedFd) -> Failure {
         .unwrap_or_else(|_| failure("failed to start command"))
 }
 
-/// Joins the container's cgroup and namespaces. This process remains invisible to the container because only its
-/// children enter the PID namespace. Renumbers `fds` to 0 through [`NOTIFIER_FD`] and closes all other descriptors.
+/// Joins the container's cgroup and namespaces. This process remains invisible to the container
+/// because only its children enter the PID namespace. Renumbers `fds` to 0 through [`NOTIFIER_FD`]
+/// and closes all other descriptors.
 ///
 /// Privileged commands receive all capabilities and the corresponding system calls.
 fn join_container(
@@ -233,10 +238,12 @@ fn join_container(
     Ok((plan, confinement))
 }
 
-/// Renumbers `fds` starting at 0 and closes all other descriptors. Descriptors above stderr are marked close-on-exec.
+/// Renumbers `fds` starting at 0 and closes all other descriptors. Descriptors above stderr are
+/// marked close-on-exec.
 fn renumber_descriptors(fds: [&OwnedFd; 6]) -> nix::Result<()> {
     let count = RawFd::try_from(fds.len()).unwrap_or(RawFd::MAX);
-    // Duplicate to unused numbers first, because a source may occupy another descriptor's target number.
+    // Duplicate to unused numbers first, because a source may occupy another descriptor's target
+    // number.
     let moved = fds.map(|fd| fcntl(fd, FcntlArg::F_DUPFD_CLOEXEC(count)));
     for (target, from) in (0..).zip(moved) {
         let flags = if target > 2 { libc::O_CLOEXEC } else { 0 };
@@ -244,21 +251,22 @@ fn renumber_descriptors(fds: [&OwnedFd; 6]) -> nix::Result<()> {
         Errno::result(unsafe { libc::dup3(from?, target, flags) })?;
     }
 
-    // SAFETY: the descriptors are no longer in use, and this process exits without running destructors.
+    // SAFETY: the descriptors are no longer in use, and this process exits without running
+    // destructors.
     let closed = unsafe { libc::syscall(libc::SYS_close_range, count, u32::MAX, 0_u32) };
     Errno::result(closed).map(drop)
 }
 
-/// Confines this process and forks the exec process, which is the first one visible in the container. Reports the PID or
-/// the failure through the pipes.
+/// Confines this process and forks the exec process, which is the first one visible in the
+/// container. Reports the PID or the failure through the pipes.
 fn exec_command(
     plan: &Plan,
     command: &Command,
     terminal_size: Option<TerminalSize>,
     confinement: &Confinement,
 ) -> ! {
-    // The terminal is owned by the user that opens it. In a user namespace, the container's root can change its owner,
-    // but this process, which is still host root, cannot.
+    // The terminal is owned by the user that opens it. In a user namespace, the container's root
+    // can change its owner, but this process, which is still host root, cannot.
     if let Some(size) = terminal_size {
         or_exit(terminal::allocate(size, 0));
     }
@@ -287,10 +295,12 @@ fn or_exit<T>(result: Result<T, Failure>) -> T {
     result.unwrap_or_else(|err| exit_with_failure(STATUS_FD, &err))
 }
 
-/// Forks a process into the container's PID namespace and reports its PID. Returns only in the child.
+/// Forks a process into the container's PID namespace and reports its PID. Returns only in the
+/// child.
 ///
-/// Container processes with ptrace permission can take the child's descriptors as soon as it exists, so the notifier
-/// socket is closed first. Only the default filter uses the socket, and that filter is already loaded.
+/// Container processes with ptrace permission can take the child's descriptors as soon as it
+/// exists, so the notifier socket is closed first. Only the default filter uses the socket, and
+/// that filter is already loaded.
 fn fork_into_container() {
     let _ = nix::unistd::close(NOTIFIER_FD);
 
@@ -314,8 +324,8 @@ fn fork_into_container() {
     }
 }
 
-/// Runs a file action as the container's root user with only the file capabilities, regardless of the container's
-/// capability set.
+/// Runs a file action as the container's root user with only the file capabilities, regardless of
+/// the container's capability set.
 fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
     let confined = or_exit(files::confine(action, confinement));
     fork_into_container();
@@ -344,7 +354,8 @@ fn join_namespaces(plan: &Plan, init: Pid) -> Result<(), OperationError> {
     nix::sched::setns(pidfd, flags).context("failed to join container namespaces")
 }
 
-/// Applies the command's user, environment, working directory and confinement, and returns the path of the executable.
+/// Applies the command's user, environment, working directory and confinement, and returns the path
+/// of the executable.
 fn confine(
     plan: &Plan,
     command: &Command,
@@ -356,7 +367,8 @@ fn confine(
     check_user(plan, &user).map_err(failure)?;
 
     for stream in 0..=2 {
-        // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all commands need this.
+        // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all
+        // commands need this.
         // SAFETY: the standard streams are open.
         let stream = unsafe { BorrowedFd::borrow_raw(stream) };
         let _ = fchown(stream, Some(Uid::from_raw(user.uid)), None);

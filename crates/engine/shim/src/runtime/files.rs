@@ -1,9 +1,10 @@
 //! Copies files between a container and the standard streams of this process (`cp` and `export`).
 //!
-//! Running and stopped containers use the same confinement. The process is in a cgroup with the container's device rules and in
-//! a mount namespace that contains only the container's mounts, and [`confine`] leaves it only the capabilities for file
-//! access. No path can therefore reach the host, and the kernel enforces read-only mounts. Files are read through [`Inode`], so
-//! only regular files are opened.
+//! Running and stopped containers use the same confinement. The process is in a cgroup with the
+//! container's device rules and in a mount namespace that contains only the container's mounts, and
+//! [`confine`] leaves it only the capabilities for file access. No path can therefore reach the
+//! host, and the kernel enforces read-only mounts. Files are read through [`Inode`], so only
+//! regular files are opened.
 
 mod pack;
 mod unpack;
@@ -37,8 +38,9 @@ pub struct ConfinedAction<'a> {
     _bare_root: Option<OwnedFd>,
 }
 
-/// Switches to the container's root user with only the file capabilities, and loads the seccomp filter from `container`.
-/// The process must already be in the container's cgroup and mount namespace.
+/// Switches to the container's root user with only the file capabilities, and loads the seccomp
+/// filter from `container`. The process must already be in the container's cgroup and mount
+/// namespace.
 pub fn confine(action: &FileAction, container: Confinement) -> Result<ConfinedAction<'_>, Failure> {
     let bare_root = if matches!(action, FileAction::Export) { enter_bare_root() } else { None };
 
@@ -145,12 +147,14 @@ fn follow_first_link(path: &Path) -> Option<PathBuf> {
     })
 }
 
-/// Changes the working directory to a copy of the root mount without its submounts. Requires `CAP_SYS_ADMIN`.
+/// Changes the working directory to a copy of the root mount without its submounts. Requires
+/// `CAP_SYS_ADMIN`.
 fn enter_bare_root() -> Option<OwnedFd> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     let root = open_tree(CWD, "/", flags).ok();
 
-    // The kernel denies the copy if submounts are locked. Files hidden by volumes are then missing from the export.
+    // The kernel denies the copy if submounts are locked. Files hidden by volumes are then missing
+    // from the export.
     let has_entered = root.as_ref().is_some_and(|root| fchdir(root).is_ok());
     if !has_entered {
         let _ = std::env::set_current_dir("/");

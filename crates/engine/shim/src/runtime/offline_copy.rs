@@ -1,7 +1,8 @@
 //! Runs a file action in a stopped container.
 //!
-//! A child process runs in a temporary copy of the container's environment: private namespaces, the container's mounts,
-//! and a cgroup with its device rules. It is then confined by [`files`] like the helper in a running container.
+//! A child process runs in a temporary copy of the container's environment: private namespaces, the
+//! container's mounts, and a cgroup with its device rules. It is then confined by [`files`] like
+//! the helper in a running container.
 
 use std::fs;
 use std::io::Write;
@@ -28,7 +29,8 @@ use crate::restricted_paths::RestrictedPaths;
 use crate::spec::{NetworkMode, Resources, Sharing};
 use crate::wire::{Failure, FileAction};
 
-/// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to standard error.
+/// Performs `action`, a [`FileAction`] as JSON, and returns the exit code. Errors are written to
+/// standard error.
 pub fn run(dir: &Path, run_dir: &Path, action: &str) -> i32 {
     exit_code(try_run(dir, run_dir, action))
 }
@@ -67,7 +69,8 @@ fn helper_plan(dir: &Path) -> Result<Plan, Failure> {
         system_paths: false,
         restricted_paths: RestrictedPaths::default(),
         terminal: None,
-        // A custom profile targets the container's command and may deny system calls that the helper requires.
+        // A custom profile targets the container's command and may deny system calls that the
+        // helper requires.
         seccomp: if plan.seccomp == SeccompFilter::None {
             SeccompFilter::None
         } else {
@@ -77,7 +80,8 @@ fn helper_plan(dir: &Path) -> Result<Plan, Failure> {
     })
 }
 
-/// Mounts the root filesystem, runs the action in a child process and returns the child's exit code.
+/// Mounts the root filesystem, runs the action in a child process and returns the child's exit
+/// code.
 fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, Failure> {
     fs::create_dir_all(run_dir)
         .with_context(|| format!("failed to create {}", run_dir.display()))?;
@@ -93,7 +97,8 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, Fa
     let root_path = rootfs::mount(plan, run_dir, None).map_err(failure)?;
 
     if !matches!(action, FileAction::Export) {
-        // Run copy-up first, as on container start, because it is skipped once the action has written to the volume.
+        // Run copy-up first, as on container start, because it is skipped once the action has
+        // written to the volume.
         let image = Root::open(&root_path).context("failed to open root filesystem")?;
         populate_volumes(plan, &image, None)?;
     }
@@ -114,15 +119,16 @@ fn spawn_and_wait(plan: &Plan, root: &Path, action: &FileAction) -> Result<WaitS
     Ok(waitpid(child.pid, None).context("failed to wait for file helper")?)
 }
 
-/// Sets up the container's namespaces and mounts, then performs the action. Runs in the child process.
+/// Sets up the container's namespaces and mounts, then performs the action. Runs in the child
+/// process.
 fn run_helper(
     plan: &Plan,
     root: &Path,
     action: &FileAction,
     parent: &Channel,
 ) -> Result<i32, Failure> {
-    // The engine cancels an action by killing the parent, so this process must exit with it. If the parent died before
-    // the signal was set up, `notify` fails.
+    // The engine cancels an action by killing the parent, so this process must exit with it. If the
+    // parent died before the signal was set up, `notify` fails.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).context("prctl")?;
     parent.notify()?;
 
@@ -139,8 +145,8 @@ fn run_helper(
     if !matches!(action, FileAction::Export) {
         let shared = SharedMounts::default();
         filesystem.mount_all(Sources { secrets: Vec::new(), userns: None, shared: &shared })?;
-        // Clients copy into the working directory before the first start. An invalid directory is reported when the
-        // container starts.
+        // Clients copy into the working directory before the first start. An invalid directory is
+        // reported when the container starts.
         let _ = filesystem.create_workdir();
     }
     filesystem.enter()?;

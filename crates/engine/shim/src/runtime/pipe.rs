@@ -18,15 +18,16 @@ pub fn pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
     nix::unistd::pipe2(OFlag::O_CLOEXEC).context("pipe")
 }
 
-/// Creates a pipe for stdout or stderr. Any user may reopen it, so that `/dev/stdout` still works after a process has
-/// changed its user. The only path to the pipe is `/proc/PID/fd`, which requires permission to trace that process.
+/// Creates a pipe for stdout or stderr. Any user may reopen it, so that `/dev/stdout` still works
+/// after a process has changed its user. The only path to the pipe is `/proc/PID/fd`, which
+/// requires permission to trace that process.
 pub fn output_pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
     // Many programs open their log file for both reading and writing.
     pipe_with_mode(0o666)
 }
 
-/// Creates a pipe for stdin. Other users may reopen it only for reading. Otherwise, an unprivileged child process could
-/// send commands to a shell that runs as root.
+/// Creates a pipe for stdin. Other users may reopen it only for reading. Otherwise, an unprivileged
+/// child process could send commands to a shell that runs as root.
 pub fn input_pipe() -> Result<(OwnedFd, OwnedFd), OperationError> {
     pipe_with_mode(0o644)
 }
@@ -45,7 +46,8 @@ pub fn set_nonblocking(fd: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads the currently buffered text from a pipe. Does not wait for EOF, because other processes may still hold the write end.
+/// Reads the currently buffered text from a pipe. Does not wait for EOF, because other processes
+/// may still hold the write end.
 pub fn read_available(pipe: OwnedFd) -> String {
     let mut text = String::new();
     if set_nonblocking(&pipe).is_ok() {
@@ -55,8 +57,8 @@ pub fn read_available(pipe: OwnedFd) -> String {
     text
 }
 
-/// Replaces the content of `buffer` with a single read of at most its capacity. Returns `None` at EOF or on error, and 0 if
-/// no data is available.
+/// Replaces the content of `buffer` with a single read of at most its capacity. Returns `None` at
+/// EOF or on error, and 0 if no data is available.
 pub fn read_some(fd: &OwnedFd, buffer: &mut Vec<u8>) -> Option<usize> {
     buffer.clear();
     loop {
@@ -80,7 +82,8 @@ pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) ->
     if sent == payload.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
 }
 
-/// Receives the descriptors attached to a one-byte message. Returns an empty list if no message is pending.
+/// Receives the descriptors attached to a one-byte message. Returns an empty list if no message is
+/// pending.
 pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut byte = [0];
     let mut payload = [IoSliceMut::new(&mut byte)];

@@ -1,5 +1,6 @@
-//! Final setup of a container process: resolves the executable, drops capabilities, loads the seccomp filter and calls
-//! exec. The main process and exec processes share this code, so they are confined identically.
+//! Final setup of a container process: resolves the executable, drops capabilities, loads the
+//! seccomp filter and calls exec. The main process and exec processes share this code, so they are
+//! confined identically.
 
 pub mod init;
 
@@ -21,7 +22,8 @@ use crate::plan::Plan;
 use crate::spec::Ulimit;
 use crate::wire::Failure;
 
-/// Returns the container's environment with the `extra` variables and defaults for `HOME` and `TERM`.
+/// Returns the container's environment with the `extra` variables and defaults for `HOME` and
+/// `TERM`.
 pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: bool) -> Vec<String> {
     let mut env = plan.environment();
     env.extend(extra.iter().cloned());
@@ -63,7 +65,8 @@ pub fn set_ulimit(limit: &Ulimit) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Changes the working directory. Failures use the shell exit codes for commands that cannot be executed.
+/// Changes the working directory. Failures use the shell exit codes for commands that cannot be
+/// executed.
 pub fn change_directory(workdir: &str) -> Result<(), Failure> {
     let invalid = |reason: &str, code| {
         let message = format!("working directory \"{}\" {reason}", excerpt(workdir));
@@ -135,7 +138,8 @@ fn check_executable(path: &Path) -> io::Result<()> {
     nix::unistd::access(path, nix::unistd::AccessFlags::X_OK).map_err(io::Error::from)
 }
 
-/// Sets the OOM score adjustment. Defaults to 0 so that containers do not inherit the daemon's OOM protection.
+/// Sets the OOM score adjustment. Defaults to 0 so that containers do not inherit the daemon's OOM
+/// protection.
 pub fn set_oom_score(requested: Option<i32>) -> Result<(), Failure> {
     let score = requested.unwrap_or(0);
     match std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
@@ -160,14 +164,14 @@ pub struct Confinement {
 }
 
 impl Confinement {
-    /// Irreversibly confines this process, which must still be privileged. `become_user` is called before the final
-    /// capabilities are set.
+    /// Irreversibly confines this process, which must still be privileged. `become_user` is called
+    /// before the final capabilities are set.
     pub fn apply(&self, become_user: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let mask = capabilities::to_mask(&self.capabilities);
         capabilities::restrict_bounding_set(mask);
 
-        // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it last so that the filter
-        // does not have to allow the intermediate system calls.
+        // Loading a filter requires privileges or `no_new_privileges`. With the latter, load it
+        // last so that the filter does not have to allow the intermediate system calls.
         if !self.no_new_privileges {
             self.load_filter()?;
         }
@@ -190,8 +194,8 @@ impl Confinement {
     }
 }
 
-/// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends it to the shim on
-/// that socket.
+/// Installs a compiled BPF filter. If `notifier` is set, also creates a seccomp listener and sends
+/// it to the shim on that socket.
 fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
     let program: Vec<libc::sock_filter> = bpf::decode(filter)
         .into_iter()
@@ -216,7 +220,8 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
         return Ok(());
     }
 
-    // A process can have only one filter with a listener. Without a listener, the intercepted system calls fail.
+    // A process can have only one filter with a listener. Without a listener, the intercepted
+    // system calls fail.
     if load(0) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -236,16 +241,18 @@ pub fn execute(path: &Path, args: &[String]) -> Failure {
     }
 }
 
-/// Restores the default disposition of all signals and unblocks them. An ignored signal stays ignored across `exec`: the
-/// Rust runtime ignores SIGPIPE, and a shell that starts the daemon in the background ignores SIGINT and SIGQUIT.
+/// Restores the default disposition of all signals and unblocks them. An ignored signal stays
+/// ignored across `exec`: the Rust runtime ignores SIGPIPE, and a shell that starts the daemon in
+/// the background ignores SIGINT and SIGQUIT.
 pub fn reset_signals() {
-    // The kernel's `struct sigaction` with `SIG_DFL`, no flags and an empty mask. The C library's wrapper would skip the
-    // signals that it reserves.
+    // The kernel's `struct sigaction` with `SIG_DFL`, no flags and an empty mask. The C library's
+    // wrapper would skip the signals that it reserves.
     let default = [0_u64; 4];
     let previous = std::ptr::null_mut::<u64>();
     let mask_size = size_of::<u64>();
     for signal in 1..=libc::SIGRTMAX() {
-        // SAFETY: `default` is at least as large as the structure, and the default disposition runs no handler.
+        // SAFETY: `default` is at least as large as the structure, and the default disposition runs
+        // no handler.
         unsafe {
             libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), previous, mask_size)
         };

@@ -1,6 +1,6 @@
-//! Compiles seccomp filters and caches them on disk. Compilation takes several milliseconds, and the result depends only
-//! on the profile and the capabilities. The default profile is defined in `profile::seccomp`; `custom` parses
-//! user-supplied profiles.
+//! Compiles seccomp filters and caches them on disk. Compilation takes several milliseconds, and
+//! the result depends only on the profile and the capabilities. The default profile is defined in
+//! `profile::seccomp`; `custom` parses user-supplied profiles.
 
 pub mod bpf;
 mod custom;
@@ -20,7 +20,8 @@ use crate::error::{Context, OperationError};
 use crate::plan::{Plan, SeccompFilter};
 use crate::profile::seccomp::{AllowRule, Condition, allow_rules};
 
-/// Cache format version, included in file names. Increment it when the default profile or compiler settings change.
+/// Cache format version, included in file names. Increment it when the default profile or compiler
+/// settings change.
 const CACHE_VERSION: u32 = 5;
 
 /// Returns whether the filter sends user notifications to the shim.
@@ -28,7 +29,8 @@ pub fn needs_notifier(plan: &Plan) -> bool {
     plan.seccomp == SeccompFilter::Default && cfg!(target_arch = "x86_64")
 }
 
-/// Returns the compiled filter for a process with the specified capabilities. The result is empty if seccomp is disabled.
+/// Returns the compiled filter for a process with the specified capabilities. The result is empty
+/// if seccomp is disabled.
 pub fn compiled_filter(plan: &Plan, caps: &[String]) -> Result<Vec<u8>, OperationError> {
     let mask = capabilities::to_mask(caps);
     let name = match &plan.seccomp {
@@ -69,7 +71,8 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
     file.write_all(&bpf::encode(&compile_default(caps)?))
 }
 
-/// Compiles the default profile. libseccomp compiles all rules, and the unconditional ones are then replaced by ranges.
+/// Compiles the default profile. libseccomp compiles all rules, and the unconditional ones are then
+/// replaced by ranges.
 fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
     let (mut rules, clone3_returns_enosys) = allow_rules(caps);
     let complete = compile_rules(&rules, clone3_returns_enosys)?;
@@ -97,8 +100,8 @@ const SOCKETCALL: u32 = 102;
 /// `SYS_SOCKET`, the `socketcall` operation that creates a socket.
 const SYS_SOCKET: u32 = 1;
 
-/// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address family is passed by
-/// pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
+/// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address
+/// family is passed by pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
     Instruction(LOAD, 0, 0, ARCH_OFFSET),
     Instruction(JUMP_IF_EQUAL, 0, 5, AUDIT_ARCH_I386),
@@ -117,7 +120,8 @@ fn build_filter(
     for arch in compat_architectures() {
         context.add_arch(*arch)?;
     }
-    // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every system call.
+    // Level 2 generates a binary tree instead of a linear chain, which keeps lookups fast for every
+    // system call.
     context.set_ctl_optimize(2)?;
 
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
@@ -164,7 +168,8 @@ mod tests {
     use super::*;
     use crate::profile::ALL_CAPABILITIES;
 
-    /// Values of the first argument, which is the only one that the default profile tests, as its two halves.
+    /// Values of the first argument, which is the only one that the default profile tests, as its
+    /// two halves.
     fn arguments() -> impl Iterator<Item = (u32, u32)> {
         let flags = (6..32).map(|bit| 1 << bit).chain([0x2_0008, u32::MAX]);
         (0..48).chain(flags).map(|low| (low, 0)).chain([(2, 1), (40, 1), (u32::MAX, u32::MAX)])

@@ -1,5 +1,5 @@
-//! Shim event loop: writes container output to the log, serves socket requests and reaps processes. Returns after the
-//! container has exited and all output is flushed.
+//! Shim event loop: writes container output to the log, serves socket requests and reaps processes.
+//! Returns after the container has exited and all output is flushed.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -45,7 +45,8 @@ const TERMINAL_DRAIN_READS: usize = 64;
 /// Delay after a failed accept, to avoid spinning while descriptors or memory are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Delay before code pages are released, so that the release neither competes with an operation nor precedes the next one.
+/// Delay before code pages are released, so that the release neither competes with an operation nor
+/// precedes the next one.
 const RELEASE_DELAY: Duration = Duration::from_millis(100);
 
 /// Error reported for a container that was killed because its lease expired.
@@ -85,13 +86,14 @@ struct Server {
     hooks: Vec<HookRun>,
     notifier: SeccompNotifier,
     exit_status: Option<ExitStatus>,
-    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the container never runs on
-    /// two nodes at once, even while the local daemon is down.
+    /// Deadline at which the container is killed unless its lease is renewed. Ensures that the
+    /// container never runs on two nodes at once, even while the local daemon is down.
     lease_deadline: Option<Instant>,
     lease_expired: bool,
     /// Time at which the code pages of the last operation are released.
     release_deadline: Option<Instant>,
-    /// Data of the last read. It is not initialized, so that it occupies only the pages that a read has filled.
+    /// Data of the last read. It is not initialized, so that it occupies only the pages that a read
+    /// has filled.
     buffer: Vec<u8>,
 }
 
@@ -353,7 +355,8 @@ impl Server {
                 self.release_code_pages_later();
             }
             Request::Kill { signal } => {
-                // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time signals.
+                // SAFETY: `kill` takes no pointers. The nix wrapper does not support real-time
+                // signals.
                 let result = unsafe { libc::kill(self.container.init_pid.as_raw(), signal) };
                 let result = nix::errno::Errno::result(result).map(drop);
                 self.clients[index].send_result(result.map_err(super::failure));
@@ -484,8 +487,8 @@ fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
     ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() }
 }
 
-/// Atomically writes the exit status file. The file is not synced, because a busy disk would delay the exit
-/// notification. After a power loss, the container is treated as terminated by the reboot.
+/// Atomically writes the exit status file. The file is not synced, because a busy disk would delay
+/// the exit notification. After a power loss, the container is treated as terminated by the reboot.
 pub fn write_exit(dir: &Path, status: &ExitStatus) -> io::Result<()> {
     let text = serde_json::to_vec(status)?;
     let partial = dir.join("exit.partial");
@@ -497,8 +500,9 @@ fn poll_readable(fd: BorrowedFd<'_>) -> PollFd<'_> {
     PollFd::new(fd, PollFlags::POLLIN)
 }
 
-/// Returns the number of reads required to drain a pipe or terminal after its process exits. The limit is necessary
-/// because another process may have inherited the write end and write indefinitely.
+/// Returns the number of reads required to drain a pipe or terminal after its process exits. The
+/// limit is necessary because another process may have inherited the write end and write
+/// indefinitely.
 fn max_drain_reads(pipe: &Option<OwnedFd>) -> usize {
     let Some(pipe) = pipe else { return 0 };
     match fcntl(pipe, FcntlArg::F_GETPIPE_SZ).map(usize::try_from) {

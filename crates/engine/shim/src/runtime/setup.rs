@@ -1,6 +1,7 @@
-//! Container creation. Runs in a child of the shim, in the shim's mount namespace: mounts the image, reads secrets,
-//! resolves the user, populates empty volumes and forks the container's [first process](first_process). When this child
-//! exits, the first process is reparented to the shim.
+//! Container creation. Runs in a child of the shim, in the shim's mount namespace: mounts the
+//! image, reads secrets, resolves the user, populates empty volumes and forks the container's
+//! [first process](first_process). When this child exits, the first process is reparented to the
+//! shim.
 
 mod config;
 mod copy_up;
@@ -37,20 +38,22 @@ use crate::plan::{Plan, PlanMount, SetupReport};
 use crate::spec::NetworkMode;
 use crate::wire::Failure;
 
-/// File in the run directory that contains the container's cgroup path. The shim reads it instead of the plan.
+/// File in the run directory that contains the container's cgroup path. The shim reads it instead
+/// of the plan.
 pub const CGROUP_FILE: &str = "cgroup";
 
 /// The pipes between the shim and the first process.
 pub struct ControlPipes {
-    /// The first process reports failures on this pipe. It is closed without data on a successful exec.
+    /// The first process reports failures on this pipe. It is closed without data on a successful
+    /// exec.
     pub status_read: OwnedFd,
     pub status_write: OwnedFd,
     /// The shim writes a byte to this pipe to start the container.
     pub start_read: OwnedFd,
 }
 
-/// Creates the container described by the plan in `dir` and registers its seccomp listener with `notifier`. The mounts
-/// are not visible on the host.
+/// Creates the container described by the plan in `dir` and registers its seccomp listener with
+/// `notifier`. The mounts are not visible on the host.
 pub fn create_container(
     dir: &Path,
     run_dir: &Path,
@@ -102,7 +105,8 @@ fn try_create(
     let user =
         user::resolve(&user::ContainerRoot(&root), &plan.user, &plan.groups).map_err(failure)?;
 
-    // The cgroup must be owned by the host's root user, so that a container in a user namespace cannot change its limits.
+    // The cgroup must be owned by the host's root user, so that a container in a user namespace
+    // cannot change its limits.
     let cgroup = Cgroup::create(&plan).context("failed to apply cgroup limits")?;
 
     // The steps above run while the engine creates the network. The engine closes stdin only when
@@ -146,8 +150,8 @@ fn try_create(
     fork_first_process(&first, &cgroup, stdio, sources)
 }
 
-/// Opens the network namespace file through the host root, because it may have been mounted after this process unshared
-/// its mounts. Other namespace files are in `/proc` and remain accessible.
+/// Opens the network namespace file through the host root, because it may have been mounted after
+/// this process unshared its mounts. Other namespace files are in `/proc` and remain accessible.
 fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     let NetworkMode::Namespace(path) = &mut plan.network else { return None };
     let file = host.open_file(path).ok()?;
@@ -155,10 +159,12 @@ fn open_network_namespace(plan: &mut Plan, host: HostRoot) -> Option<OwnedFd> {
     Some(file)
 }
 
-/// Changes the owner of the standard streams to the container's user, which may then pass them on with chown(2).
+/// Changes the owner of the standard streams to the container's user, which may then pass them on
+/// with chown(2).
 fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(), Failure> {
     let (uid, gid) = plan.to_host_owner(user.uid, user.gid);
-    // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not be changed.
+    // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not
+    // be changed.
     for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
             .context("failed to change owner of standard stream")?;

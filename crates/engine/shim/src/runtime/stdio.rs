@@ -14,7 +14,8 @@ pub type ChildStdio = [OwnedFd; 3];
 pub struct ParentStdio {
     /// Write end of stdin. If `None`, the command reads EOF.
     pub input: Option<OwnedFd>,
-    /// Read ends of stdout and stderr. An entry is `None` after EOF, and the second is `None` if the streams are merged.
+    /// Read ends of stdout and stderr. An entry is `None` after EOF, and the second is `None` if
+    /// the streams are merged.
     pub outputs: [Option<OwnedFd>; 2],
 }
 
@@ -30,7 +31,8 @@ pub fn pipes(
     with_input: bool,
     separate_stderr: bool,
 ) -> Result<(ChildStdio, ParentStdio), OperationError> {
-    // Use a pipe even without input: the host's /dev/null must not leak into a container, and the container's is untrusted.
+    // Use a pipe even without input: the host's /dev/null must not leak into a container, and the
+    // container's is untrusted.
     let (stdin, input) = input_pipe()?;
     let (output, stdout) = output_pipe()?;
     let (errors, stderr) = if separate_stderr {
@@ -45,7 +47,8 @@ pub fn pipes(
     Ok(([stdin, stdout, stderr], parent))
 }
 
-/// Creates the socket over which the child sends its PTY master. Until then, the socket serves as all three standard streams.
+/// Creates the socket over which the child sends its PTY master. Until then, the socket serves as
+/// all three standard streams.
 pub fn terminal_socket() -> Result<(ChildStdio, OwnedFd), OperationError> {
     let (parent, child) =
         socketpair(AddressFamily::Unix, SockType::Datagram, None, SockFlag::SOCK_CLOEXEC)

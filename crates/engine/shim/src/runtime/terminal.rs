@@ -1,4 +1,5 @@
-//! Allocates a command's PTY in the container's devpts instance, so that applications can open it by name.
+//! Allocates a command's PTY in the container's devpts instance, so that applications can open it
+//! by name.
 
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
@@ -17,8 +18,8 @@ const DEVPTS_DIR: &str = "/dev/pts";
 /// The multiplexer device, which allocates a PTY when opened.
 const PTMX: &str = "ptmx";
 
-/// Allocates a PTY and connects the three standard streams of this process to it. The master is sent to the shim over
-/// the socket on stdin.
+/// Allocates a PTY and connects the three standard streams of this process to it. The master is
+/// sent to the shim over the socket on stdin.
 ///
 /// `owner` is the UID of the terminal's owner in the current user namespace.
 pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
@@ -58,7 +59,8 @@ pub fn resize(terminal: &OwnedFd, size: TerminalSize) {
 }
 
 fn open_pty_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedFd)> {
-    // A container process may have replaced the directory. Verify that it is a devpts, in which only the kernel creates files.
+    // A container process may have replaced the directory. Verify that it is a devpts, in which
+    // only the kernel creates files.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let dir = open(DEVPTS_DIR, flags, Mode::empty())?;
     if fstatfs(&dir)?.filesystem_type() != DEVPTS_SUPER_MAGIC {

@@ -1,4 +1,5 @@
-//! Resolves user and group names or IDs against a container's `/etc/passwd` and `/etc/group`, following Docker's rules.
+//! Resolves user and group names or IDs against a container's `/etc/passwd` and `/etc/group`,
+//! following Docker's rules.
 
 use std::fs::File;
 use std::io::Read;
@@ -81,8 +82,9 @@ pub struct CurrentRoot;
 
 impl AccountFiles for CurrentRoot {
     fn read(&self, path: &str) -> String {
-        // The caller is subject to the container's device rules but still has all capabilities, so a symlink into /proc
-        // could expose the kernel log or, in a shared PID namespace, host files.
+        // The caller is subject to the container's device rules but still has all capabilities, so
+        // a symlink into /proc could expose the kernel log or, in a shared PID namespace, host
+        // files.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let Ok(file) = openat2(CWD, path, flags, Mode::empty(), ResolveFlags::NO_MAGICLINKS) else {
             return String::new();

@@ -1,10 +1,10 @@
-//! Per-container user namespaces. A container's root user maps to an otherwise unused host ID, so it is unprivileged on
-//! the host.
+//! Per-container user namespaces. A container's root user maps to an otherwise unused host ID, so
+//! it is unprivileged on the host.
 //!
-//! The user namespace is created before the container, as the owner of its network namespace. Setup runs as host root,
-//! as for any other container, and the main process enters the user namespace just before exec. Layers, volumes and bind
-//! mounts are ID-mapped, so files keep their on-disk IDs, and containers with and without a user namespace can share a
-//! volume.
+//! The user namespace is created before the container, as the owner of its network namespace. Setup
+//! runs as host root, as for any other container, and the main process enters the user namespace
+//! just before exec. Layers, volumes and bind mounts are ID-mapped, so files keep their on-disk
+//! IDs, and containers with and without a user namespace can share a volume.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -55,8 +55,8 @@ pub struct UserNamespace {
 }
 
 impl UserNamespace {
-    /// Opens the container's user namespace, or returns `None` if it uses the host's. Fails with [`USERNS_ERROR_CODE`]
-    /// if the host cannot provide one.
+    /// Opens the container's user namespace, or returns `None` if it uses the host's. Fails with
+    /// [`USERNS_ERROR_CODE`] if the host cannot provide one.
     pub fn open(plan: &Plan) -> Result<Option<Self>, Failure> {
         let Some(map) = &plan.id_map else { return Ok(None) };
         let namespace = open_owning_userns(&plan.network).map_err(userns_failure)?;
@@ -65,8 +65,8 @@ impl UserNamespace {
         Ok(Some(userns))
     }
 
-    /// Verifies that the filesystems of all bind mounts and volumes support ID mapping, and that the owners of their
-    /// top directories are mapped.
+    /// Verifies that the filesystems of all bind mounts and volumes support ID mapping, and that
+    /// the owners of their top directories are mapped.
     fn check_mounts(&self, plan: &Plan, map: &IdMap) -> Result<(), UsernsError> {
         for mount in &plan.mounts {
             let PlanMount::Bind { source, recursive, .. } = mount else { continue };
@@ -85,8 +85,8 @@ impl UserNamespace {
         Ok(())
     }
 
-    /// Returns the namespace for an ID-mapped mount of `source`, or `None` for devices and pseudo-filesystems such as
-    /// `/proc`, which cannot be ID-mapped.
+    /// Returns the namespace for an ID-mapped mount of `source`, or `None` for devices and
+    /// pseudo-filesystems such as `/proc`, which cannot be ID-mapped.
     pub fn idmap_fd(&self, source: &Path) -> Option<RawFd> {
         let unmapped = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC];
         let is_pseudo_fs =
@@ -98,15 +98,16 @@ impl UserNamespace {
         (!is_pseudo_fs && !is_device).then_some(self.namespace.as_raw_fd())
     }
 
-    /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the container's root filesystem.
+    /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the
+    /// container's root filesystem.
     pub fn with_idmapped_volume<E: From<OperationError>>(
         &self,
         volume: &Path,
         f: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<(), E> {
         let target = Path::new("./volume");
-        // Copy-up stages files in the parent of a volume's data directory, so map that parent. For a host directory, map
-        // only the directory itself.
+        // Copy-up stages files in the parent of a volume's data directory, so map that parent. For
+        // a host directory, map only the directory itself.
         let (dir, mapped_volume) = match volume.parent() {
             Some(dir) if volume.ends_with(VOLUME_DATA_DIR) => (dir, target.join(VOLUME_DATA_DIR)),
             _ => (volume, target.to_owned()),
@@ -125,7 +126,8 @@ impl UserNamespace {
         result
     }
 
-    /// Sets the filesystem IDs so that files created by this process and its children are owned by the container's root user.
+    /// Sets the filesystem IDs so that files created by this process and its children are owned by
+    /// the container's root user.
     pub fn set_fs_ids_to_root(&self) -> Result<(), OperationError> {
         const OPERATION: &str = "failed to set filesystem IDs to container root";
         let (uid, gid) = self.root;
@@ -191,7 +193,8 @@ fn open_foreign_owner(path: &Path) -> io::Result<Option<OwnedFd>> {
 pub struct UsernsEntry {
     namespace: RawFd,
     user: User,
-    /// Whether to also create a mount namespace owned by the container's root user, which is required for mounting.
+    /// Whether to also create a mount namespace owned by the container's root user, which is
+    /// required for mounting.
     unshare_mounts: bool,
 }
 
@@ -202,11 +205,13 @@ impl AsRawFd for UsernsEntry {
 }
 
 impl UsernsEntry {
-    /// Enters the namespace. The process gains all capabilities inside it and loses all capabilities outside.
+    /// Enters the namespace. The process gains all capabilities inside it and loses all
+    /// capabilities outside.
     pub fn enter(&self) -> Result<(), OperationError> {
         const OPERATION: &str = "failed to enter user namespace";
 
-        // SAFETY: the process that created the container keeps the descriptor open for this process.
+        // SAFETY: the process that created the container keeps the descriptor open for this
+        // process.
         let namespace = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.namespace) };
         setns(namespace, CloneFlags::CLONE_NEWUSER).context(OPERATION)?;
 

@@ -18,8 +18,8 @@ pub struct UnmappedId {
     subject: String,
 }
 
-/// The mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID in the container, the
-/// first ID on the host, and the number of IDs.
+/// The mappings of a user namespace. Each entry is a line of `uid_map` or `gid_map`: the first ID
+/// in the container, the first ID on the host, and the number of IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdMap {
     pub uids: Vec<[u32; 3]>,

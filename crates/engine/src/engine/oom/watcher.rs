@@ -20,7 +20,8 @@ pub struct OomState {
     pub is_blocked: bool,
 }
 
-/// Watches one cgroup. It uses an eventfd on cgroup v1, and the change notifications of `memory.events` on cgroup v2.
+/// Watches one cgroup. It uses an eventfd on cgroup v1, and the change notifications of
+/// `memory.events` on cgroup v2.
 pub struct OomWatcher {
     notifications: AsyncFd<OwnedFd>,
     interest: Interest,
@@ -49,7 +50,8 @@ impl OomWatcher {
         Ok(Self { notifications, interest, state_file })
     }
 
-    /// Waits until the state may have changed. The kernel also notifies about other memory events and the cgroup's removal.
+    /// Waits until the state may have changed. The kernel also notifies about other memory events
+    /// and the cgroup's removal.
     pub async fn changed(&self) -> io::Result<()> {
         // Tokio's readiness is edge-triggered, so the descriptor does not have to be read.
         self.notifications.ready(self.interest).await?.clear_ready();

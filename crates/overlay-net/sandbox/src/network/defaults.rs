@@ -9,7 +9,8 @@ use ipnet::Ipv4Net;
 use super::bridge::MTU_OPTION;
 use super::{DEFAULT_NETWORK_NAME, NetworkOptions};
 
-/// Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of 192.168.0.0/16.
+/// Docker's default address pools: 172.17.0.0/16 to 172.31.0.0/16, followed by the /20 subnets of
+/// 192.168.0.0/16.
 const DOCKER_POOLS: [AddressPool; 5] = [
     AddressPool::new(Ipv4Addr::new(172, 17, 0, 0), 16, 16),
     AddressPool::new(Ipv4Addr::new(172, 18, 0, 0), 15, 16),

@@ -36,7 +36,8 @@ impl Network {
         !self.is_internal && self.lan.as_ref().is_none_or(|lan| lan.parent.is_some())
     }
 
-    /// Returns whether containers have their own MAC addresses, rather than that of the parent interface.
+    /// Returns whether containers have their own MAC addresses, rather than that of the parent
+    /// interface.
     pub fn has_own_macs(&self) -> bool {
         self.lan.as_ref().is_none_or(|lan| lan.kind.has_own_mac())
     }
@@ -54,7 +55,8 @@ impl Network {
         }
     }
 
-    /// Returns the data plane settings for a container with `address`, or `None` for a bridge network.
+    /// Returns the data plane settings for a container with `address`, or `None` for a bridge
+    /// network.
     pub fn lan_network(&self, address: Ipv4Addr) -> Option<LanNetwork> {
         let options = self.lan.clone()?;
         let (subnet, gateway) = self.subnet_of(address);
@@ -62,7 +64,8 @@ impl Network {
     }
 }
 
-/// Validates additional subnets and selects their gateways. `taken` are the subnets that they must not overlap.
+/// Validates additional subnets and selects their gateways. `taken` are the subnets that they must
+/// not overlap.
 pub(super) fn resolve_extra_subnets(
     mut extras: Vec<ExtraSubnet>,
     mut taken: Vec<Ipv4Net>,

@@ -77,7 +77,8 @@ impl NetworkStore {
         self.create_or_replace(options, routes).await
     }
 
-    /// Creates a config-only network. Its options are validated when a network uses them, because they depend on the driver.
+    /// Creates a config-only network. Its options are validated when a network uses them, because
+    /// they depend on the driver.
     pub async fn create_config(&self, options: NetworkOptions) -> Result<NetworkConfig> {
         self.check_name(&options.name)?;
         let id = generate_id(&options.name);
@@ -202,7 +203,8 @@ fn check_bridge_name(bridge: &BridgeOptions, others: &[Network]) -> Result<()> {
     }
 }
 
-/// Generates a random network ID. The default network has a fixed ID because it is referenced before the network is created.
+/// Generates a random network ID. The default network has a fixed ID because it is referenced
+/// before the network is created.
 fn generate_id(name: &str) -> String {
     if name == DEFAULT_NETWORK_NAME {
         default_network_id()

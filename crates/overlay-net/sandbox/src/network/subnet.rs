@@ -8,13 +8,16 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use super::defaults::{MAX_PREFIX_LEN, NetworkDefaults};
 use crate::error::{Result, SandboxError};
 
-/// Minimum prefix length of a route that is checked for overlap. VPNs split the default route into two /1 routes.
+/// Minimum prefix length of a route that is checked for overlap. VPNs split the default route into
+/// two /1 routes.
 const MIN_ROUTE_PREFIX_LEN: u8 = 2;
 
-/// Subnet of the default network if no default pool is available. Reserved for benchmarks (RFC 2544) and rarely in use.
+/// Subnet of the default network if no default pool is available. Reserved for benchmarks (RFC
+/// 2544) and rarely in use.
 pub const FALLBACK_SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(198, 18, 0, 0), 16);
 
-/// Validates and returns the requested subnet, or returns the first free subnet from the default pools.
+/// Validates and returns the requested subnet, or returns the first free subnet from the default
+/// pools.
 pub fn choose_subnet(
     requested: Option<Ipv4Net>,
     taken: &[Ipv4Net],
@@ -49,7 +52,8 @@ pub fn validate_subnet(subnet: Ipv4Net, taken: &[Ipv4Net]) -> Result<Ipv4Net> {
     Ok(subnet)
 }
 
-/// Validates and returns the requested IPv6 subnet. Without one, generates a subnet if IPv6 is enabled.
+/// Validates and returns the requested IPv6 subnet. Without one, generates a subnet if IPv6 is
+/// enabled.
 pub fn choose_subnet6(
     requested: Option<Ipv6Net>,
     has_ipv6: bool,
@@ -101,7 +105,8 @@ pub fn choose_gateway(subnet: Ipv4Net, requested: Option<Ipv4Addr>) -> Result<Ip
     Ok(gateway)
 }
 
-/// Validates and returns the requested IPv6 gateway, which defaults to the address after the subnet's own.
+/// Validates and returns the requested IPv6 gateway, which defaults to the address after the
+/// subnet's own.
 pub fn choose_gateway6(subnet: Ipv6Net, requested: Option<Ipv6Addr>) -> Result<Ipv6Addr> {
     let gateway = requested.unwrap_or(Ipv6Addr::from_bits(subnet.network().to_bits() | 1));
     if !subnet.contains(&gateway) {

@@ -1,4 +1,5 @@
-//! Registration of sandboxes with the node's DNS server process, which runs their resolvers and PROXY protocol relays.
+//! Registration of sandboxes with the node's DNS server process, which runs their resolvers and
+//! PROXY protocol relays.
 
 use std::sync::atomic::Ordering;
 
@@ -41,7 +42,8 @@ impl Sandboxes {
         self.start_worker(id, spec).await
     }
 
-    /// Configures a sandbox's worker in the DNS server process and opens its sockets if it has none.
+    /// Configures a sandbox's worker in the DNS server process and opens its sockets if it has
+    /// none.
     pub async fn start_worker(&self, id: &str, spec: WorkerSpec) -> Result<()> {
         let has_sockets =
             self.dns().start_worker(id, spec.clone()).await.map_err(SandboxError::Dns)?;

@@ -1,5 +1,5 @@
-//! Instances of swarm-scoped networks that take their settings from a config-only network on each node. An
-//! instance is a node-local network that only tasks use, and it is not listed.
+//! Instances of swarm-scoped networks that take their settings from a config-only network on each
+//! node. An instance is a node-local network that only tasks use, and it is not listed.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -42,7 +42,8 @@ impl Sandboxes {
         Ok(options)
     }
 
-    /// Allocates an address for a sandbox in an instance. A missing instance is created from `spec`.
+    /// Allocates an address for a sandbox in an instance. A missing instance is created from
+    /// `spec`.
     pub async fn allocate_in_instance(
         &self,
         (cluster_id, spec): (&str, Option<&InstanceSpec>),

@@ -30,8 +30,8 @@ impl Sandboxes {
         &self.inner.store.defaults
     }
 
-    /// Creates a local network and sets it up in the kernel. Fails if the name is empty or already in use, or if the
-    /// configuration is invalid.
+    /// Creates a local network and sets it up in the kernel. Fails if the name is empty or already
+    /// in use, or if the configuration is invalid.
     pub async fn create_network(&self, options: NetworkOptions) -> Result<Network> {
         let net = self.net().await?;
         let routes = net.host_routes().await?;
@@ -91,8 +91,9 @@ impl Sandboxes {
         }
     }
 
-    /// Sets up a network in the kernel. The default network accompanies it, because applications use that network's
-    /// gateway as the address of the host. The caller must hold the network lock.
+    /// Sets up a network in the kernel. The default network accompanies it, because applications
+    /// use that network's gateway as the address of the host. The caller must hold the network
+    /// lock.
     pub(super) async fn activate(&self, net: &NodeNet, network: &Network) -> Result<()> {
         if let Some(lan) = &network.lan {
             let result = net.ensure_parent(&network.data_plane_id(), lan).await;
@@ -158,8 +159,8 @@ impl Sandboxes {
         Ok(network)
     }
 
-    /// Sets up a local network in the kernel and allocates an address for a sandbox, which may not exist yet. The address
-    /// remains allocated until it is released or the sandbox is removed.
+    /// Sets up a local network in the kernel and allocates an address for a sandbox, which may not
+    /// exist yet. The address remains allocated until it is released or the sandbox is removed.
     pub async fn allocate_address(
         &self,
         network_id: &str,
@@ -169,7 +170,8 @@ impl Sandboxes {
         self.allocate_address_avoiding(network_id, sandbox_id, request, Vec::new()).await
     }
 
-    /// Like [`Self::allocate_address`], but uses an address in `avoid` only if the request cannot be met otherwise.
+    /// Like [`Self::allocate_address`], but uses an address in `avoid` only if the request cannot
+    /// be met otherwise.
     pub async fn allocate_address_avoiding(
         &self,
         network_id: &str,
@@ -182,7 +184,8 @@ impl Sandboxes {
         self.update_inactive_default_network(net).await?;
         let network = self.network(network_id)?;
 
-        // The parent of a LAN network is checked when the link is created, so running containers can be restored without it.
+        // The parent of a LAN network is checked when the link is created, so running containers
+        // can be restored without it.
         if network.lan.is_none() {
             self.activate(net, &network).await?;
         }
@@ -220,8 +223,9 @@ impl Sandboxes {
         }
     }
 
-    /// Writes the record of the default network at startup, so that clients can read its subnet before any container runs.
-    /// If containers may be using the network, changes are left for [`Sandboxes::update_default_network`].
+    /// Writes the record of the default network at startup, so that clients can read its subnet
+    /// before any container runs. If containers may be using the network, changes are left for
+    /// [`Sandboxes::update_default_network`].
     pub(super) async fn prepare_default_network(&self) -> Result<()> {
         let existing = self.network(DEFAULT_NETWORK_NAME).ok();
         if existing.is_some() && self.has_previous_state() {
@@ -235,7 +239,8 @@ impl Sandboxes {
         Ok(())
     }
 
-    /// Recreates the default network if it is outdated and unused. Users cannot recreate this network.
+    /// Recreates the default network if it is outdated and unused. Users cannot recreate this
+    /// network.
     pub(super) async fn update_default_network(&self, net: &NodeNet) -> Result<()> {
         let Ok(network) = self.network(DEFAULT_NETWORK_NAME) else { return Ok(()) };
         let routes = net.host_routes().await?;
@@ -252,8 +257,9 @@ impl Sandboxes {
         self.replace_default_network(&routes).await.map(drop)
     }
 
-    /// Updates the default network before it is set up in the kernel. Until then it has no route, so another daemon such as
-    /// Docker may have taken its subnet. The caller must hold the network lock.
+    /// Updates the default network before it is set up in the kernel. Until then it has no route,
+    /// so another daemon such as Docker may have taken its subnet. The caller must hold the network
+    /// lock.
     async fn update_inactive_default_network(&self, net: &NodeNet) -> Result<()> {
         match self.unused_default_network() {
             Some(network) if !net.network_ids().await.contains(&network.data_plane_id()) => {
@@ -263,8 +269,8 @@ impl Sandboxes {
         }
     }
 
-    /// Returns whether the default network differs from the daemon's settings, or the host has gained a route that overlaps
-    /// its automatically selected subnet.
+    /// Returns whether the default network differs from the daemon's settings, or the host has
+    /// gained a route that overlaps its automatically selected subnet.
     fn is_outdated(&self, network: &Network, routes: &[Ipv4Net]) -> bool {
         let defaults = self.network_defaults();
         let has_wrong_subnet = match defaults.bridge_address {

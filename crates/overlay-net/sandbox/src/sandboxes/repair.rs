@@ -1,4 +1,5 @@
-//! Repairs external changes to the node's networks and sandboxes, and restarts the helper processes.
+//! Repairs external changes to the node's networks and sandboxes, and restarts the helper
+//! processes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Sandboxes;
 
-/// Interval between checks for namespaces that have changed, which are then compared with the applied configuration.
+/// Interval between checks for namespaces that have changed, which are then compared with the
+/// applied configuration.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// Delay after each sandbox check, which limits the load on hosts with hundreds of containers.
 const SANDBOX_CHECK_DELAY: Duration = Duration::from_millis(5);
@@ -55,7 +57,8 @@ impl Sandboxes {
         }
     }
 
-    /// Restarts the DNS server and the WireGuard process as soon as they exit, because containers depend on them.
+    /// Restarts the DNS server and the WireGuard process as soon as they exit, because containers
+    /// depend on them.
     async fn supervise_helpers(&self, net: &NodeNet, shutdown: &CancellationToken) {
         self.repair_dns().await;
         loop {

@@ -1,4 +1,5 @@
-//! `iptables` match extensions. The constants are sizes and offsets of the structs in `linux/netfilter/xt_*.h`.
+//! `iptables` match extensions. The constants are sizes and offsets of the structs in
+//! `linux/netfilter/xt_*.h`.
 
 use super::{ByteRange, Condition, Field, Operand};
 
@@ -14,7 +15,8 @@ const XT_CONNTRACK_STATE: u16 = 1;
 /// Marks a rule that was written as `-m state`.
 const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
 
-/// Offsets of the inversion flags in `struct xt_tcp` and `struct xt_udp`. Both start with two port ranges.
+/// Offsets of the inversion flags in `struct xt_tcp` and `struct xt_udp`. Both start with two port
+/// ranges.
 const TCP_INVERT_FLAGS: usize = 11;
 const UDP_INVERT_FLAGS: usize = 8;
 

@@ -1,5 +1,6 @@
-//! Reads the legacy `iptables` `filter` table. The kernel returns a list of entries, each with match criteria and a
-//! target. The constants below are byte sizes and offsets of the structs in `linux/netfilter_ipv4/ip_tables.h`.
+//! Reads the legacy `iptables` `filter` table. The kernel returns a list of entries, each with
+//! match criteria and a target. The constants below are byte sizes and offsets of the structs in
+//! `linux/netfilter_ipv4/ip_tables.h`.
 
 use std::collections::BTreeMap;
 use std::ffi::c_void;
@@ -12,7 +13,8 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use super::extension::{self, read_u16};
 use super::{Backend, Chain, Condition, Field, Rule, Table, Verdict};
 
-/// List of the tables in the namespace. Checked first because querying a missing table would create it.
+/// List of the tables in the namespace. Checked first because querying a missing table would create
+/// it.
 const TABLE_NAMES: &str = "/proc/thread-self/net/ip_tables_names";
 const TABLE: &str = "filter";
 const IPT_SO_GET_INFO: i32 = 64;
@@ -92,8 +94,8 @@ pub(crate) fn read_table() -> io::Result<Option<Table>> {
 fn get_socket_option(socket: &OwnedFd, option: i32, buffer: &mut [u8]) -> io::Result<()> {
     let mut length = buffer.len() as libc::socklen_t;
     let buffer_ptr = buffer.as_mut_ptr().cast::<c_void>();
-    // SAFETY: the kernel writes at most `length` bytes to `buffer_ptr`, which points to a buffer of that length that is
-    // borrowed for the duration of the call.
+    // SAFETY: the kernel writes at most `length` bytes to `buffer_ptr`, which points to a buffer of
+    // that length that is borrowed for the duration of the call.
     let code = unsafe {
         libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, buffer_ptr, &mut length)
     };
@@ -107,8 +109,8 @@ fn new_request(length: usize) -> Vec<u8> {
     request
 }
 
-/// Splits the entries into chains. A user-defined chain follows an `ERROR` entry with its name. The last entry of every
-/// chain is its policy.
+/// Splits the entries into chains. A user-defined chain follows an `ERROR` entry with its name. The
+/// last entry of every chain is its policy.
 fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
     // The name and the hook of each chain, by the offset of its first entry.
     let mut starts = BTreeMap::new();
@@ -194,7 +196,8 @@ fn parse_conditions(entry: &[u8]) -> Vec<Condition> {
     conditions
 }
 
-/// Returns the verdict of an entry. `chain_at` returns the name of the chain that starts at an offset.
+/// Returns the verdict of an entry. `chain_at` returns the name of the chain that starts at an
+/// offset.
 fn parse_verdict(entry: &[u8], chain_at: impl Fn(usize) -> Option<String>) -> Option<Verdict> {
     let target = target(entry);
     match (extension_name(target), read_u32(target, EXTENSION_DATA) as i32) {

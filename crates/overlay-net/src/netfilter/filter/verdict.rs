@@ -1,7 +1,7 @@
 //! Predicts whether a base chain drops a packet by default. Performs no I/O.
 //!
-//! Only policies and unconditional rules count as dropping a packet. A rule that drops selected packets is a deliberate
-//! restriction, which is neither overridden nor reported.
+//! Only policies and unconditional rules count as dropping a packet. A rule that drops selected
+//! packets is a deliberate restriction, which is neither overridden nor reported.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -67,7 +67,8 @@ struct Evaluation<'a> {
 }
 
 impl Table {
-    /// Returns whether the base chain `chain` drops `packet`. The chain `ignored` is treated as empty.
+    /// Returns whether the base chain `chain` drops `packet`. The chain `ignored` is treated as
+    /// empty.
     pub fn drops(&self, chain: &str, packet: &Packet, uncertain: Uncertain, ignored: &str) -> bool {
         let visited = HashMap::from([(ignored, Exits { accepts: false, returns: true })]);
         let mut evaluation = Evaluation { table: self, packet, uncertain, visited };
@@ -77,7 +78,8 @@ impl Table {
         !exits.accepts && (has_drop_policy || !exits.returns)
     }
 
-    /// Returns whether `chain` has a drop rule that is certain to match `packet`, even if the rule is selective.
+    /// Returns whether `chain` has a drop rule that is certain to match `packet`, even if the rule
+    /// is selective.
     pub fn has_drop_rule(&self, chain: &str, packet: &Packet) -> bool {
         let mut rules = self.rules(chain).iter();
         rules.any(|rule| rule.verdict == Some(Verdict::Drop) && packet.matches(rule) == Some(true))

@@ -45,8 +45,8 @@ impl Rule {
         self.ct_dnat_bit().equals(&[0; 4])
     }
 
-    /// Assigns new connections to a zone, which separates them from connections with the same tuple in other zones. Must
-    /// run before connection tracking.
+    /// Assigns new connections to a zone, which separates them from connections with the same tuple
+    /// in other zones. Must run before connection tracking.
     pub fn set_ct_zone(self, zone: u16) -> Self {
         self.load_constant(0, &zone.to_ne_bytes()).set_ct_zone_to_loaded()
     }

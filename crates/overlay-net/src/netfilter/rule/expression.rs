@@ -13,7 +13,8 @@ pub(super) const VERDICT_REGISTER: u32 = libc::NFT_REG_VERDICT as u32;
 
 /// User ID of packets that were not sent by a process.
 pub(super) const NO_USER: u32 = u32::MAX;
-/// Seed for client address hashes. Identical on all nodes, so a client reaches the same backend regardless of the ingress node.
+/// Seed for client address hashes. Identical on all nodes, so a client reaches the same backend
+/// regardless of the ingress node.
 pub(super) const HASH_SEED: u32 = 0x5357_4152;
 
 /// A packet header field.
@@ -103,7 +104,8 @@ impl Rule {
         })
     }
 
-    /// Translates an address to the loaded value. If `has_port` is set, the port is read from the next register.
+    /// Translates an address to the loaded value. If `has_port` is set, the port is read from the
+    /// next register.
     pub(super) fn nat(self, kind: c_int, has_port: bool) -> Self {
         self.expression("nat", |body| {
             body.be32(NFTA_NAT_TYPE, kind as u32);
@@ -175,7 +177,8 @@ impl Rule {
         })
     }
 
-    /// Looks up the loaded key. If `dest_register` is set, stores the mapped value in that register.
+    /// Looks up the loaded key. If `dest_register` is set, stores the mapped value in that
+    /// register.
     pub(super) fn lookup(self, set: &str, id: Option<u32>, dest_register: Option<u32>) -> Self {
         self.expression("lookup", |body| {
             body.string(NFTA_LOOKUP_SET, set);

@@ -32,7 +32,8 @@ impl Rule {
         self.lookup(ANONYMOUS_MAP, Some(map_id), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
     }
 
-    /// Hashes the source address to an index below `count`, so that all packets from a client select the same index.
+    /// Hashes the source address to an index below `count`, so that all packets from a client
+    /// select the same index.
     pub fn select_by_saddr6(self, count: usize) -> Self {
         self.payload(SOURCE_ADDRESS, 0).hash(SOURCE_ADDRESS.length, count)
     }

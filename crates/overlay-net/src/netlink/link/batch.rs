@@ -1,5 +1,6 @@
-//! Batches rtnetlink changes into a single system call, issued from a thread in the target namespace. Container startup
-//! blocks on these changes, and separate calls would each add scheduling latency.
+//! Batches rtnetlink changes into a single system call, issued from a thread in the target
+//! namespace. Container startup blocks on these changes, and separate calls would each add
+//! scheduling latency.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -16,7 +17,8 @@ use rtnetlink::{AddressMessageBuilder, LinkUnspec};
 use super::{Mac, Neighbor, Route, Veth};
 use crate::netlink::message::{Buffer, Socket};
 
-/// Maximum number of messages per system call. The responses fit in the receive buffer even if every message fails.
+/// Maximum number of messages per system call. The responses fit in the receive buffer even if
+/// every message fails.
 const MESSAGES_PER_CALL: usize = 200;
 /// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
@@ -85,7 +87,8 @@ impl Batch {
         self.commit(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)
     }
 
-    /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages of that system call.
+    /// Applies the batch. If the kernel rejects a change, it still processes the remaining messages
+    /// of that system call.
     pub fn commit(&self, socket: &Socket) -> io::Result<()> {
         for chunk in self.0.chunks(MESSAGES_PER_CALL) {
             let mut batch = Buffer::default();

@@ -1,5 +1,5 @@
-//! IPv6 addresses, main-table routes and permanent neighbor entries, limited to the forms that this crate uses.
-//! Link-local and multicast routes are ignored because the kernel manages them.
+//! IPv6 addresses, main-table routes and permanent neighbor entries, limited to the forms that this
+//! crate uses. Link-local and multicast routes are ignored because the kernel manages them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -113,8 +113,8 @@ impl Links {
         Ok(entries.into_iter().flatten().collect())
     }
 
-    /// Waits until a newly added address can receive packets. The kernel completes the setup asynchronously and drops
-    /// packets until then.
+    /// Waits until a newly added address can receive packets. The kernel completes the setup
+    /// asynchronously and drops packets until then.
     pub(crate) async fn wait_address6(&self, address: Ipv6Addr) -> Result<()> {
         for _ in 0..READY_MAX_ATTEMPTS {
             let is_local = self.ns.run(move || is_local_address(address)).await?;

@@ -12,8 +12,8 @@ use crate::lan::{IpvlanFlag, IpvlanMode, LanKind, MacvlanMode};
 const UNUSED_INDEX: u32 = i32::MAX.unsigned_abs();
 
 impl Links {
-    /// Creates a macvlan or ipvlan link on `parent` in the `target` namespace. The link is left down. Before Linux 6.15,
-    /// `name` must also be unused in this namespace.
+    /// Creates a macvlan or ipvlan link on `parent` in the `target` namespace. The link is left
+    /// down. Before Linux 6.15, `name` must also be unused in this namespace.
     pub(crate) async fn add_lan_link(
         &self,
         name: &str,

@@ -1,5 +1,5 @@
-//! Reads the network state of a container's namespace in a single pass on one thread. This must be cheap, because a
-//! container can cause a check every few seconds.
+//! Reads the network state of a container's namespace in a single pass on one thread. This must be
+//! cheap, because a container can cause a check every few seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,7 +17,8 @@ use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
 use crate::netlink::message::{Buffer, Socket, find_attribute};
 
-// Sizes and field offsets of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which precede the attributes.
+// Sizes and field offsets of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which precede the
+// attributes.
 const LINK_HEADER_LEN: usize = 16;
 const ADDRESS_HEADER_LEN: usize = 8;
 const NEIGHBOR_HEADER_LEN: usize = 12;
@@ -80,7 +81,8 @@ fn read_in_current_ns() -> io::Result<NamespaceState> {
     Ok(state)
 }
 
-/// Blocking version of [`Links::wait_ready`]. Takes a link index and a socket in the link's namespace.
+/// Blocking version of [`Links::wait_ready`]. Takes a link index and a socket in the link's
+/// namespace.
 pub(crate) fn wait_ready_blocking(socket: &Socket, link: u32) -> io::Result<()> {
     for _ in 0..READY_MAX_ATTEMPTS {
         if is_ready(socket, link)? {

@@ -1,5 +1,5 @@
-//! Permanent neighbor entries (IPv4 address to MAC address) and VXLAN forwarding entries (MAC address to node).
-//! Dynamically learned entries are not listed.
+//! Permanent neighbor entries (IPv4 address to MAC address) and VXLAN forwarding entries (MAC
+//! address to node). Dynamically learned entries are not listed.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,5 +1,6 @@
-//! Policy routing by firewall mark or source address. Each policy route consists of a rule and a route in a dedicated
-//! routing table. Only the rule priorities and table IDs reserved by this crate are read or modified.
+//! Policy routing by firewall mark or source address. Each policy route consists of a rule and a
+//! route in a dedicated routing table. Only the rule priorities and table IDs reserved by this
+//! crate are read or modified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,7 +26,8 @@ const TABLE_MAIN: u32 = libc::RT_TABLE_MAIN as u32;
 const PRIORITY_UNMARKED: u32 = 5000;
 const PRIORITY_SELECTED: u32 = 5001;
 
-// Size and field offsets of `struct fib_rule_hdr`, and constants missing from the `libc` crate (linux/fib_rules.h).
+// Size and field offsets of `struct fib_rule_hdr`, and constants missing from the `libc` crate
+// (linux/fib_rules.h).
 const HEADER_LEN: usize = 12;
 const FAMILY_OFFSET: usize = 0;
 const SRC_LEN_OFFSET: usize = 2;
@@ -40,7 +42,8 @@ const FRA_FWMASK: u16 = 16;
 /// Selects the packets that a policy route applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Selector {
-    /// Unmarked packets. This rule sends them straight to the main table, skipping the per-mark rules.
+    /// Unmarked packets. This rule sends them straight to the main table, skipping the per-mark
+    /// rules.
     Unmarked,
     /// Packets with this nonzero mark.
     Mark(u16),
@@ -52,7 +55,8 @@ pub(crate) enum Selector {
 pub(crate) type PolicyRoutes = BTreeMap<Selector, Option<Route>>;
 
 impl Links {
-    /// Lists the policy routes in the namespace. A `None` value means that the rule exists without a route.
+    /// Lists the policy routes in the namespace. A `None` value means that the rule exists without
+    /// a route.
     pub(crate) async fn policy_routes(&self) -> Result<PolicyRoutes> {
         self.ns.run(|| list_in_current_ns().context(|| "list policy routes".to_owned())).await?
     }
@@ -148,7 +152,8 @@ fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     route::delete_from_table(&socket, Ipv4Net::default(), selector.table())
 }
 
-/// Adds or deletes a rule. `ignored_errno` indicates that the change was already applied and is treated as success.
+/// Adds or deletes a rule. `ignored_errno` indicates that the change was already applied and is
+/// treated as success.
 fn change_rule(
     socket: &Socket,
     kind: u16,

@@ -1,5 +1,5 @@
-//! IPv4 routes in the main table as comparable values, limited to the forms that this crate uses. Also provides access
-//! to other tables for `policy_route`.
+//! IPv4 routes in the main table as comparable values, limited to the forms that this crate uses.
+//! Also provides access to other tables for `policy_route`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,7 +44,8 @@ pub(crate) enum Route {
 }
 
 impl Links {
-    /// Adds or replaces the route to a prefix. If both `via` and `dev` are specified, the gateway is treated as on-link.
+    /// Adds or replaces the route to a prefix. If both `via` and `dev` are specified, the gateway
+    /// is treated as on-link.
     pub async fn add_route(
         &self,
         to: Ipv4Net,
@@ -70,7 +71,8 @@ impl Links {
         self.send_route(to, route.message(to)).await
     }
 
-    /// Adds an on-link route with the lowest priority. Docker considers only on-link routes when it selects a free subnet.
+    /// Adds an on-link route with the lowest priority. Docker considers only on-link routes when it
+    /// selects a free subnet.
     pub(crate) async fn reserve_subnet(&self, subnet: Ipv4Net, link: u32) -> Result<()> {
         let mut message = Route::Link { link }.message(subnet);
         message.attributes.push(RouteAttribute::Priority(RESERVATION_METRIC));
@@ -168,7 +170,8 @@ pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io:
     }
 }
 
-/// Lists the main-table routes. Bypasses the netlink library, which is five times slower for thousands of routes.
+/// Lists the main-table routes. Bypasses the netlink library, which is five times slower for
+/// thousands of routes.
 fn list_in_current_ns() -> io::Result<BTreeMap<Ipv4Net, Route>> {
     let routes = list_all_tables(&Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?)?;
     let main = routes.into_iter().filter(|((table, _), _)| *table == TABLE_MAIN);
@@ -201,7 +204,8 @@ pub(crate) struct HostRoute {
     pub link: Option<u32>,
 }
 
-/// Lists all local addresses and unicast routes in the calling thread's namespace, regardless of their origin.
+/// Lists all local addresses and unicast routes in the calling thread's namespace, regardless of
+/// their origin.
 pub(crate) fn list_host_routes() -> io::Result<Vec<HostRoute>> {
     let mut routes = Vec::new();
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;

@@ -62,7 +62,8 @@ async fn routes_and_neighbors_round_trip() {
     let mac = [2, 1, 1, 1, 1, 1];
     host_links.add_vxlan("vx77", &vxlan, (mac, 1450), &network_ns).await.unwrap();
     let links = Links::open(&network_ns).await.unwrap();
-    // Without any local address in the namespace, the kernel treats every gateway as a broadcast address.
+    // Without any local address in the namespace, the kernel treats every gateway as a broadcast
+    // address.
     links.set_up("lo").await.unwrap();
     let link = links.find("vx77").await.unwrap().unwrap();
     assert_eq!((link.vxlan, link.mac, link.mtu), (Some(vxlan), Some(mac), 1450));

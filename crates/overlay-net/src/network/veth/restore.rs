@@ -1,5 +1,6 @@
-//! Restores missing configuration on the container-side end of a veth pair. Existing routes with a different target are
-//! preserved, because a container with the privileges to change its network may have set them intentionally.
+//! Restores missing configuration on the container-side end of a veth pair. Existing routes with a
+//! different target are preserved, because a container with the privileges to change its network
+//! may have set them intentionally.
 
 use std::path::Path;
 
@@ -21,12 +22,14 @@ pub(crate) struct MissingConfig {
     gateway_neighbor: bool,
     routes: Vec<(Ipv4Net, Route)>,
     policy_route: bool,
-    /// Whether any IPv6 configuration is missing. Bringing a link down removes all of it, so it is restored as a unit.
+    /// Whether any IPv6 configuration is missing. Bringing a link down removes all of it, so it is
+    /// restored as a unit.
     ipv6: bool,
 }
 
 impl VethLink<'_> {
-    /// Compares the container-side end with its expected configuration. Returns `None` if it is complete.
+    /// Compares the container-side end with its expected configuration. Returns `None` if it is
+    /// complete.
     pub fn find_missing(&self, state: &NamespaceState) -> Option<MissingConfig> {
         // If this end is missing, so is its peer, and the network recreates the pair.
         let (link, up) = state.links.get(&self.interface).copied()?;

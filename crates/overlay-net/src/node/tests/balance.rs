@@ -76,7 +76,8 @@ async fn flow_deletion_spares_a_new_flow_from_the_same_client_port() {
     move_flow_to(11).await;
     let ns = NetNs::open(&cluster.hosts[0].config.run_dir.join("net/network/net1")).unwrap();
     let conntrack = ConntrackTable::open(&ns).await.unwrap();
-    // The flows have the same ID only if the kernel reuses the memory of the old one, so make several attempts.
+    // The flows have the same ID only if the kernel reuses the memory of the old one, so make
+    // several attempts.
     for (old, new) in [(11, 12), (12, 11)].repeat(10) {
         let (listed, mut wait_listed) = tokio::sync::mpsc::unbounded_channel();
         let (replaced, wait_replaced) = std::sync::mpsc::channel::<()>();
@@ -96,7 +97,8 @@ async fn flow_deletion_spares_a_new_flow_from_the_same_client_port() {
     }
 }
 
-/// Counts the conntrack entries with source port `port` in the overlay network's namespace on `host`.
+/// Counts the conntrack entries with source port `port` in the overlay network's namespace on
+/// `host`.
 async fn count_flows(host: &Host, port: u16) -> usize {
     let pin = host.config.run_dir.join("net/network/net1");
     let (sender, receiver) = std::sync::mpsc::channel();

@@ -1,4 +1,5 @@
-//! Checks that a small update to a large network causes few kernel changes. Timings are printed but not asserted.
+//! Checks that a small update to a large network causes few kernel changes. Timings are printed but
+//! not asserted.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! Test harness: simulated hosts in separate namespaces on a shared bridge, each with a data plane, plus client and
-//! server helpers.
+//! Test harness: simulated hosts in separate namespaces on a shared bridge, each with a data plane,
+//! plus client and server helpers.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
@@ -89,7 +89,8 @@ impl TestCluster {
         }
     }
 
-    /// Returns the network table for host `host_index`. `endpoints` contains `(host, last octet)` pairs.
+    /// Returns the network table for host `host_index`. `endpoints` contains `(host, last octet)`
+    /// pairs.
     pub fn table(&self, net: u8, host_index: usize, endpoints: &[(usize, u8)]) -> NetworkTable {
         let peers: Vec<usize> = (0..self.hosts.len()).filter(|n| *n != host_index).collect();
         NetworkTable {

@@ -1,4 +1,5 @@
-//! Routing mesh tests. Containers must observe the real client address regardless of the entry node.
+//! Routing mesh tests. Containers must observe the real client address regardless of the entry
+//! node.
 
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read};
@@ -110,7 +111,8 @@ async fn replies_reach_client_with_overlapping_address() {
         let response = response.await.unwrap().unwrap();
         assert_eq!(response, format!("web {client}"), "through host {host_index}");
     }
-    // A UDP server bound to the wildcard address can only reply to clients outside its other networks.
+    // A UDP server bound to the wildcard address can only reply to clients outside its other
+    // networks.
     let response = cluster.client.run(move || {
         let socket = UdpSocket::bind((clients[0], 0)).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(3))).unwrap();

@@ -110,7 +110,8 @@ async fn container_cannot_spoof_ipv6_source() {
     );
 }
 
-/// Sends one datagram from each address of `from` and returns the source addresses received in `ns`.
+/// Sends one datagram from each address of `from` and returns the source addresses received in
+/// `ns`.
 async fn received_sources(ns: &NetNs, from: &NetNs) -> Vec<Ipv6Addr> {
     let bind = || std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 5353)).unwrap();
     let socket = ns.run(bind).await.unwrap();

@@ -1,4 +1,5 @@
-//! Tests for the creation of sandbox namespaces: spare namespaces, ID reservations and independence from the node's lock.
+//! Tests for the creation of sandbox namespaces: spare namespaces, ID reservations and independence
+//! from the node's lock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Tests that repair restores exactly the object that was modified externally, without disrupting unrelated connections.
+//! Tests that repair restores exactly the object that was modified externally, without disrupting
+//! unrelated connections.
 
 use std::net::{Ipv4Addr, TcpStream};
 
@@ -40,8 +41,8 @@ const fn shell(
 /// A fault, its namespace and the objects that a repair must report.
 type Case = (Scope, Fault, &'static [(ObjectKind, &'static str)]);
 
-/// 10.0.1.11 is on the other host and 10.0.1.10 is a local container. The first network's uplink uses 169.254.128.0 and
-/// 169.254.128.1.
+/// 10.0.1.11 is on the other host and 10.0.1.10 is a local container. The first network's uplink
+/// uses 169.254.128.0 and 169.254.128.1.
 const CASES: [Case; 24] = [
     shell(Scope::Network, "ip route del 10.0.1.11/32", &[(ObjectKind::Route, "10.0.1.11/32")]),
     shell(Scope::Network, "ip route del 10.0.1.10/32", &[(ObjectKind::Route, "10.0.1.10/32")]),
@@ -132,7 +133,8 @@ const CASES: [Case; 24] = [
     ),
 ];
 
-/// Two hosts with one container each, plus a connection on a second network that no fault should affect.
+/// Two hosts with one container each, plus a connection on a second network that no fault should
+/// affect.
 struct Fixture {
     cluster: TestCluster,
     network: NetNs,

@@ -1,4 +1,5 @@
-//! Tests for frames spoofed into an unencrypted network by external machines, containers and host processes.
+//! Tests for frames spoofed into an unencrypted network by external machines, containers and host
+//! processes.
 
 use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
 use std::time::{Duration, Instant};

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::harness::*;
 
-/// Allows for SYN retransmissions after one and two more seconds, because packets to the old backend may be lost.
+/// Allows for SYN retransmissions after one and two more seconds, because packets to the old
+/// backend may be lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,9 +1,9 @@
-//! Host namespace filter rules. Containers cannot reach the host's loopback addresses or other networks, and only
-//! cluster nodes may send frames into unencrypted networks. The kernel accepts VXLAN frames from any sender with a valid
-//! VNI, so these rules verify the sender.
+//! Host namespace filter rules. Containers cannot reach the host's loopback addresses or other
+//! networks, and only cluster nodes may send frames into unencrypted networks. The kernel accepts
+//! VXLAN frames from any sender with a valid VNI, so these rules verify the sender.
 //!
-//! A sender on the same segment as the nodes can still spoof a node address undetected. Encrypted networks do not rely
-//! on these rules.
+//! A sender on the same segment as the nodes can still spoof a node address undetected. Encrypted
+//! networks do not rely on these rules.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -42,8 +42,8 @@ pub(crate) struct DataPath {
     pub unencrypted_vnis: BTreeSet<u32>,
 }
 
-/// Adds the filter chains. If `data_path` is `None`, the node list has not been received yet and there is no overlay
-/// network to protect.
+/// Adds the filter chains. If `data_path` is `None`, the node list has not been received yet and
+/// there is no overlay network to protect.
 pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>) {
     batch.add_chain("guard", Some(PREROUTING));
     let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in_subnet(uplink::LOOPBACK);
@@ -57,7 +57,8 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
 
-    // The host has routes to containers on node-local networks, but other machines may only reach them through published ports.
+    // The host has routes to containers on node-local networks, but other machines may only reach
+    // them through published ports.
     let inbound = Rule::new().oifname_prefix(UPLINK_PREFIX).ct_state_new();
     batch.add_rule("forward", &inbound.ct_status_not_dnat().drop());
 }
@@ -79,21 +80,26 @@ impl DataPath {
 
     fn add_rules(&self, batch: &mut Batch) {
         batch.add_rule("guard", &self.incoming_frame().load_saddr().not_in_set(NODES_SET).drop());
-        // Reverse path check: a frame with a node's address must arrive on the link that routes to that node.
+        // Reverse path check: a frame with a node's address must arrive on the link that routes to
+        // that node.
         batch.add_rule("guard", &self.incoming_frame().saddr_has_no_reverse_path().drop());
-        // Container traffic is masqueraded to its node's address, so accept frames only on the data-path address.
+        // Container traffic is masqueraded to its node's address, so accept frames only on the
+        // data-path address.
         batch.add_rule("guard", &self.incoming_frame().daddr_is_not(self.address).drop());
 
-        // Frames that this host would forward to a node originate from containers or virtual machines.
+        // Frames that this host would forward to a node originate from containers or virtual
+        // machines.
         batch.add_rule("guard", &self.frame_to_node().load_saddr().not_in_set(NODES_SET).drop());
 
-        // Encrypted networks authenticate their senders, but containers have no reason to reach that port.
+        // Encrypted networks authenticate their senders, but containers have no reason to reach
+        // that port.
         let from_container =
             Rule::new().iifname_prefix(UPLINK_PREFIX).udp_dport(self.encrypted_port);
         batch.add_rule("guard", &from_container.clone().daddr_is_not_unicast().drop());
         batch.add_rule("guard", &from_container.load_daddr().in_set(NODES_SET).drop());
 
-        // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket is spoofed.
+        // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket
+        // is spoofed.
         batch.add_chain("output-guard", Some(OUTPUT));
         batch.add_rule("output-guard", &self.frame_to_node().sent_by_process().drop());
     }

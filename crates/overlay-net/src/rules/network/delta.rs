@@ -1,4 +1,5 @@
-//! Computes the service differences between two versions of a network's rules. The result is shared by IPv4 and IPv6.
+//! Computes the service differences between two versions of a network's rules. The result is shared
+//! by IPv4 and IPv6.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,10 +1,10 @@
-//! Ingress network rules. Replies leave through the node that received the request, so containers observe the real
-//! client address.
+//! Ingress network rules. Replies leave through the node that received the request, so containers
+//! observe the real client address.
 //!
-//! Each connection is assigned a conntrack zone for its original direction: that of the uplink, or that of the node that
-//! sent the first frame, identified by MAC address. This distinguishes otherwise identical connections, such as one
-//! client port connecting through two nodes. Replies are marked with the zone and routed by that mark (see
-//! `crate::network::policy_route`).
+//! Each connection is assigned a conntrack zone for its original direction: that of the uplink, or
+//! that of the node that sent the first frame, identified by MAC address. This distinguishes
+//! otherwise identical connections, such as one client port connecting through two nodes. Replies
+//! are marked with the zone and routed by that mark (see `crate::network::policy_route`).
 
 use std::net::Ipv4Addr;
 
@@ -17,7 +17,8 @@ use crate::netfilter::rule::Rule;
 use crate::netlink::link::Mac;
 use crate::rules::address_elements;
 
-/// Zone for connections from the host. Node zones are derived from their addresses and are always lower.
+/// Zone for connections from the host. Node zones are derived from their addresses and are always
+/// lower.
 pub(crate) const UPLINK_ZONE: u16 = u16::MAX;
 
 /// Map from a peer's MAC address to its conntrack zone.
@@ -77,11 +78,13 @@ pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) 
     add_proxy_rules(batch, node_address);
 }
 
-/// Adds the rules for the HTTP proxy, which runs in this namespace. It may connect to tasks, but not to the host or beyond.
+/// Adds the rules for the HTTP proxy, which runs in this namespace. It may connect to tasks, but
+/// not to the host or beyond.
 fn add_proxy_rules(batch: &mut Batch, node_address: Ipv4Addr) {
     batch.add_chain("output", Some(OUTPUT_HOOK));
     batch.add_rule("output", &Rule::new().ct_state_new().oifname(UPLINK_PEER).reject());
-    // The kernel selects the gateway address, which all nodes have, so replies from another node would not return.
+    // The kernel selects the gateway address, which all nodes have, so replies from another node
+    // would not return.
     batch.add_rule("postrouting", &Rule::new().tcp().sent_by_process().snat_to(node_address));
 }
 

@@ -1,5 +1,5 @@
-//! IPv6 rules for a network. Virtual IPs use the same backends as for IPv4, through their derived IPv6 addresses. The
-//! rules are in a separate `ip6` table that is updated in the same transaction.
+//! IPv6 rules for a network. Virtual IPs use the same backends as for IPv4, through their derived
+//! IPv6 addresses. The rules are in a separate `ip6` table that is updated in the same transaction.
 
 use std::net::Ipv4Addr;
 

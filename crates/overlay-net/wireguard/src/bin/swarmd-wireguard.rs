@@ -1,4 +1,5 @@
-//! `swarmd-wireguard` forwards the traffic of a node's encrypted networks. It is started by `swarmd`.
+//! `swarmd-wireguard` forwards the traffic of a node's encrypted networks. It is started by
+//! `swarmd`.
 #![forbid(unsafe_code)]
 
 use std::path::Path;

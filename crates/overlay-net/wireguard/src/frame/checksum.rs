@@ -2,8 +2,9 @@
 
 use std::net::IpAddr;
 
-/// Location of a partial checksum, which covers only the pseudo-header. The receiving kernel completes it if necessary.
-/// A full checksum is not needed between nodes, because WireGuard authenticates every byte.
+/// Location of a partial checksum, which covers only the pseudo-header. The receiving kernel
+/// completes it if necessary. A full checksum is not needed between nodes, because WireGuard
+/// authenticates every byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialChecksum {
     /// Offset of the transport header, at which checksumming starts.
@@ -47,7 +48,8 @@ impl Sum {
         self
     }
 
-    /// Returns the sum of the TCP or UDP pseudo-header. `length` includes the transport header and payload.
+    /// Returns the sum of the TCP or UDP pseudo-header. `length` includes the transport header and
+    /// payload.
     pub fn pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, length: usize) -> Self {
         let sum = match (source, destination) {
             (IpAddr::V4(source), IpAddr::V4(destination)) => {

@@ -1,6 +1,7 @@
-//! Coalesces consecutive TCP segments into superframes that the kernel processes as a unit. Segments are merged only if
-//! the kernel would split the result into the same segments: existing checksums are verified, and a short segment
-//! terminates its superframe. Ordering within each flow is preserved.
+//! Coalesces consecutive TCP segments into superframes that the kernel processes as a unit.
+//! Segments are merged only if the kernel would split the result into the same segments: existing
+//! checksums are verified, and a short segment terminates its superframe. Ordering within each flow
+//! is preserved.
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
@@ -10,18 +11,19 @@ use crate::frame::ethernet::{
 use crate::frame::layout::{ipv4, ipv6, tcp};
 use crate::frame::virtio_net::{DATA_VALID, Gso, Header, NEEDS_CSUM};
 
-/// Maximum number of flows coalesced concurrently. A segment from an additional flow flushes the oldest superframe.
+/// Maximum number of flows coalesced concurrently. A segment from an additional flow flushes the
+/// oldest superframe.
 const MAX_FLOWS: usize = 8;
-/// Maximum number of segments per superframe. The segments and headers are written in one call, which is limited to
-/// 1,024 buffers (`IOV_MAX`).
+/// Maximum number of segments per superframe. The segments and headers are written in one call,
+/// which is limited to 1,024 buffers (`IOV_MAX`).
 const MAX_SEGMENTS: usize = 1000;
 /// Maximum IPv4 packet size and IPv6 payload size, in bytes.
 const MAX_PACKET_SIZE: usize = 65_535;
 const ACK: u8 = 0x10;
 const PSH: u8 = 0x08;
 
-/// Pending superframes, which borrow their frames without copying. The `out` callback of each method receives the virtio
-/// header and the buffers of every completed superframe.
+/// Pending superframes, which borrow their frames without copying. The `out` callback of each
+/// method receives the virtio header and the buffers of every completed superframe.
 #[derive(Debug, Default)]
 pub struct Coalescer<'a>(Vec<Superframe<'a>>);
 
@@ -44,7 +46,8 @@ struct Superframe<'a> {
 }
 
 impl<'a> Coalescer<'a> {
-    /// Adds a frame. A frame that cannot be merged is emitted immediately, after any pending frames of its flow.
+    /// Adds a frame. A frame that cannot be merged is emitted immediately, after any pending frames
+    /// of its flow.
     pub fn push(
         &mut self,
         (frame, partial_checksum): (&'a [u8], Option<PartialChecksum>),
@@ -127,7 +130,8 @@ impl<'a> Superframe<'a> {
         }
     }
 
-    /// Returns whether `segment` is next in sequence and differs only in fields that segmentation recomputes.
+    /// Returns whether `segment` is next in sequence and differs only in fields that segmentation
+    /// recomputes.
     fn can_append(&self, frame: &[u8], segment: &Segment) -> bool {
         let is_terminated = self.has_psh || self.has_short_tail;
         !is_terminated
@@ -250,7 +254,8 @@ fn needs_csum_header(PartialChecksum { start, offset }: PartialChecksum) -> Head
     Header { flags: NEEDS_CSUM, csum_start: start, csum_offset: offset, ..Header::default() }
 }
 
-/// Returns whether the segment has a payload, no flags other than ACK and PSH, and valid or partial checksums.
+/// Returns whether the segment has a payload, no flags other than ACK and PSH, and valid or partial
+/// checksums.
 fn is_mergeable(
     frame: &[u8],
     segment: &Segment,
@@ -280,7 +285,8 @@ fn is_mergeable(
     }
 }
 
-/// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to a direct comparison.
+/// Returns whether both slices have the same `N` bytes at `offset`. The constant length compiles to
+/// a direct comparison.
 fn bytes_equal<const N: usize>(left: &[u8], right: &[u8], offset: usize) -> bool {
     read_bytes::<N>(left, offset) == read_bytes::<N>(right, offset)
 }

@@ -48,7 +48,8 @@ pub fn macs(frame: &[u8]) -> Option<(Mac, Mac)> {
     Some((read_bytes(frame, 0)?, read_bytes(frame, 6)?))
 }
 
-/// Returns the source and destination IP addresses, or `None` if the frame does not contain an IP packet.
+/// Returns the source and destination IP addresses, or `None` if the frame does not contain an IP
+/// packet.
 pub fn ip_addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match read_bytes(frame, ETHERTYPE_OFFSET)? {
         ETHERTYPE_IPV4 => {
@@ -65,7 +66,8 @@ pub fn ip_addresses(frame: &[u8]) -> Option<(IpAddr, IpAddr)> {
     }
 }
 
-/// Returns the sender's claimed IP address: the packet source, or the sender address of an ARP message.
+/// Returns the sender's claimed IP address: the packet source, or the sender address of an ARP
+/// message.
 pub fn source_ip(frame: &[u8]) -> Option<IpAddr> {
     match read_bytes(frame, ETHERTYPE_OFFSET)? {
         ETHERTYPE_ARP => read_bytes::<4>(frame, ARP_SENDER_OFFSET).map(IpAddr::from),
@@ -99,8 +101,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Parses a TCP frame. Returns `None` for other protocols, fragments, and packets with IPv4 options or IPv6
-    /// extension headers.
+    /// Parses a TCP frame. Returns `None` for other protocols, fragments, and packets with IPv4
+    /// options or IPv6 extension headers.
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let (is_ipv6, tcp_start, end) = match read_bytes(frame, ETHERTYPE_OFFSET)? {
             ETHERTYPE_IPV4 => {

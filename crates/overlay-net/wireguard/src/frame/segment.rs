@@ -1,5 +1,6 @@
-//! Splits a GSO superframe into MTU-sized frames. Each frame gets its own length, IP ID, sequence number and flags. TCP
-//! and UDP checksums are offloaded to the receiver if the VXLAN header can encode their location.
+//! Splits a GSO superframe into MTU-sized frames. Each frame gets its own length, IP ID, sequence
+//! number and flags. TCP and UDP checksums are offloaded to the receiver if the VXLAN header can
+//! encode their location.
 
 use crate::frame::checksum::{PartialChecksum, Sum};
 use crate::frame::ethernet::{
@@ -15,8 +16,8 @@ const LAST_ONLY_FLAGS: u8 = 0x01 | 0x08;
 /// TCP flag CWR, which is set only on the first segment.
 const FIRST_ONLY_FLAGS: u8 = 0x80;
 
-/// Segments a frame in place. Each segment's headers overwrite the tail of the previous segment, which has already been
-/// encrypted.
+/// Segments a frame in place. Each segment's headers overwrite the tail of the previous segment,
+/// which has already been encrypted.
 #[derive(Debug)]
 pub struct Segmenter<'a> {
     /// Headroom followed by the frame.
@@ -40,7 +41,8 @@ struct HeaderTemplate {
 }
 
 impl<'a> Segmenter<'a> {
-    /// Creates a segmenter for the frame that follows `headroom` bytes. Returns `None` if the header offsets are out of bounds.
+    /// Creates a segmenter for the frame that follows `headroom` bytes. Returns `None` if the
+    /// header offsets are out of bounds.
     pub fn new(header: Header, bytes: &'a mut [u8], headroom: usize) -> Option<Self> {
         let template = HeaderTemplate::new(header, bytes.get(headroom..)?)?;
         Some(Self { bytes, headroom, template, next_index: 0 })
@@ -60,12 +62,14 @@ impl<'a> Segmenter<'a> {
         }
     }
 
-    /// Returns the location of the offloaded checksum, or `None` if the segments have full checksums.
+    /// Returns the location of the offloaded checksum, or `None` if the segments have full
+    /// checksums.
     pub fn partial_checksum(&self) -> Option<PartialChecksum> {
         self.template.partial_checksum()
     }
 
-    /// Returns the next segment, including its headroom. This overwrites part of the previous segment.
+    /// Returns the next segment, including its headroom. This overwrites part of the previous
+    /// segment.
     pub fn next_segment(&mut self) -> Option<&mut [u8]> {
         let index = self.next_index;
         let template = &self.template;

@@ -1,5 +1,5 @@
-//! The header that a TAP device with offloads prepends to each frame: `struct virtio_net_hdr` (VIRTIO specification,
-//! section 5.1.6) in native byte order, without `num_buffers`.
+//! The header that a TAP device with offloads prepends to each frame: `struct virtio_net_hdr`
+//! (VIRTIO specification, section 5.1.6) in native byte order, without `num_buffers`.
 
 /// Header length in bytes.
 pub const HEADER_LEN: usize = 10;

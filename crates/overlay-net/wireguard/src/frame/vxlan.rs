@@ -1,5 +1,6 @@
-//! VXLAN over UDP and IPv4 (RFC 7348), forming the packet that WireGuard encrypts. Supports remote checksum offload as
-//! implemented by Linux (`remcsumtx` and `remcsumrx` in ip-link(8), based on draft-herbert-vxlan-rco).
+//! VXLAN over UDP and IPv4 (RFC 7348), forming the packet that WireGuard encrypts. Supports remote
+//! checksum offload as implemented by Linux (`remcsumtx` and `remcsumrx` in ip-link(8), based on
+//! draft-herbert-vxlan-rco).
 
 use std::net::Ipv4Addr;
 
@@ -62,7 +63,8 @@ pub fn can_encode(PartialChecksum { start, offset }: PartialChecksum) -> bool {
 }
 
 impl Encapsulation {
-    /// Writes the headers to the first [`HEADER_LEN`] bytes of `packet`, which are followed by the frame.
+    /// Writes the headers to the first [`HEADER_LEN`] bytes of `packet`, which are followed by the
+    /// frame.
     pub fn write(&self, packet: &mut [u8]) {
         let mut header = [0; HEADER_LEN];
 

@@ -60,7 +60,8 @@ impl Peer {
         self.tunnels.iter().find(|tunnel| tunnel.has_keys(pair)).cloned()
     }
 
-    /// Returns the tunnel to send on: the first with an established session, or otherwise the first tunnel.
+    /// Returns the tunnel to send on: the first with an established session, or otherwise the first
+    /// tunnel.
     pub fn best_tunnel(&self) -> Option<&Arc<Tunnel>> {
         self.tunnels.iter().find(|tunnel| tunnel.is_ready()).or(self.tunnels.first())
     }

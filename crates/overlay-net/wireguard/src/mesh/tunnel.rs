@@ -14,7 +14,8 @@ use crate::protocol;
 
 /// Persistent keepalive interval in seconds, which keeps nodes behind NAT reachable.
 const KEEPALIVE_SECS: u16 = 25;
-/// Extra bytes that an encryption buffer needs beyond the packet length. Also large enough for a handshake.
+/// Extra bytes that an encryption buffer needs beyond the packet length. Also large enough for a
+/// handshake.
 pub const OVERHEAD: usize = 32 + 148;
 
 /// A WireGuard tunnel for one key pair.
@@ -85,8 +86,8 @@ impl Tunnel {
 }
 
 impl TunnelGuard<'_> {
-    /// Encrypts a packet into `out`, which must be [`OVERHEAD`] bytes larger than the packet. If there is no session,
-    /// queues the packet and returns a handshake initiation instead.
+    /// Encrypts a packet into `out`, which must be [`OVERHEAD`] bytes larger than the packet. If
+    /// there is no session, queues the packet and returns a handshake initiation instead.
     pub fn encrypt<'b>(&mut self, packet: &[u8], out: &'b mut [u8]) -> Option<&'b [u8]> {
         match self.tunn.encapsulate(packet, out) {
             TunnResult::WriteToNetwork(bytes) => Some(bytes),

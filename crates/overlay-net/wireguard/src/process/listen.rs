@@ -24,8 +24,8 @@ pub(super) fn listen(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Serves requests until the process is stopped. Recreates the socket if it is removed. Otherwise the daemon would be
-/// locked out: it could neither reach this process nor start another one.
+/// Serves requests until the process is stopped. Recreates the socket if it is removed. Otherwise
+/// the daemon would be locked out: it could neither reach this process nor start another one.
 pub(super) fn serve(
     socket: &Path,
     mut listener: UnixListener,
@@ -54,7 +54,8 @@ pub(super) fn serve(
                 }
             }
             Err(error) => {
-                // File descriptor or memory exhaustion may be temporary, so keep forwarding traffic.
+                // File descriptor or memory exhaustion may be temporary, so keep forwarding
+                // traffic.
                 tracing::warn!(%error, "failed to accept control connection");
                 std::thread::sleep(ACCEPT_RETRY_DELAY);
             }

@@ -1,4 +1,5 @@
-//! Receive path: decrypts packets from peers, validates their source addresses, coalesces them and writes them to TAP devices.
+//! Receive path: decrypts packets from peers, validates their source addresses, coalesces them and
+//! writes them to TAP devices.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
@@ -39,8 +40,8 @@ impl<'a> Receiver<'a> {
         Self { process, socket, buffers }
     }
 
-    /// Receives up to `max_batches` batches. Stops after a batch larger than [`SMALL_FRAME_SIZE`], so that other sources
-    /// get a turn.
+    /// Receives up to `max_batches` batches. Stops after a batch larger than [`SMALL_FRAME_SIZE`],
+    /// so that other sources get a turn.
     pub fn receive_batches(&mut self, max_batches: usize) {
         let mut buffer = std::mem::take(&mut self.buffers.received);
         buffer.resize(MAX_BATCH_SIZE, 0);

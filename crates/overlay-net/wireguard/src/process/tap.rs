@@ -1,5 +1,5 @@
-//! A network's TAP device. Outgoing container frames are read from the device, segmented, encapsulated, encrypted and
-//! sent. Incoming frames from peers are written to it.
+//! A network's TAP device. Outgoing container frames are read from the device, segmented,
+//! encapsulated, encrypted and sent. Incoming frames from peers are written to it.
 
 use std::hash::Hasher;
 use std::io::IoSlice;
@@ -21,7 +21,8 @@ use crate::udp::{self, GsoBatches};
 
 /// Headroom before each read, so that the VXLAN headers can overwrite the virtio header in place.
 const HEADROOM: usize = vxlan::HEADER_LEN - virtio_net::HEADER_LEN;
-/// Frames up to this size in bytes are batched into one send call. A larger frame flushes the batch.
+/// Frames up to this size in bytes are batched into one send call. A larger frame flushes the
+/// batch.
 pub const SMALL_FRAME_SIZE: usize = 1024;
 /// Maximum size of a superframe in bytes, including headers.
 const MAX_SUPERFRAME_SIZE: usize = virtio_net::HEADER_LEN + ETH_HLEN + 65_535;
@@ -52,8 +53,8 @@ impl Tap {
         writev(&self.file, &parts).is_ok()
     }
 
-    /// Forwards up to `max_frames` outgoing frames, stopping after one larger than [`SMALL_FRAME_SIZE`]. Returns `false`
-    /// if the device was deleted.
+    /// Forwards up to `max_frames` outgoing frames, stopping after one larger than
+    /// [`SMALL_FRAME_SIZE`]. Returns `false` if the device was deleted.
     pub fn forward_frames(
         &self,
         process: &Process,
@@ -189,7 +190,8 @@ impl Sender {
     }
 }
 
-/// Hashes a frame's addresses and ports. Routers use the resulting source port to balance flows across links.
+/// Hashes a frame's addresses and ports. Routers use the resulting source port to balance flows
+/// across links.
 fn flow_hash(frame: &[u8]) -> u16 {
     let end = frame.len().min(FLOW_END);
     let mut hasher = FnvHasher::default();

@@ -9,7 +9,8 @@ use super::Process;
 use crate::mesh::{OVERHEAD, Peer};
 use crate::udp;
 
-/// Timer interval. The timers of WireGuard have a resolution of one second, and handshakes are limited per second.
+/// Timer interval. The timers of WireGuard have a resolution of one second, and handshakes are
+/// limited per second.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// WireGuard message type for a handshake initiation.
 const MESSAGE_HANDSHAKE_INIT: [u8; 4] = [1, 0, 0, 0];
@@ -48,8 +49,9 @@ pub fn start_handshakes(process: &Process, peer: &Peer) {
     }
 }
 
-/// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured endpoint, because the
-/// most recent one may be an expired NAT mapping. Lost messages are retransmitted later.
+/// Sends a message to the peer's most recent endpoint. Handshakes are also sent to the configured
+/// endpoint, because the most recent one may be an expired NAT mapping. Lost messages are
+/// retransmitted later.
 fn send(socket: &UdpSocket, peer: &Peer, bytes: &[u8]) {
     let endpoint = peer.endpoint();
     udp::send(socket, endpoint, bytes, bytes.len());

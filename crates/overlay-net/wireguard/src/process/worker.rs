@@ -1,6 +1,6 @@
-//! Packet worker threads. The first worker serves the UDP socket, and the TAP devices are distributed among the others,
-//! if any. A worker processes a few packets from each of its sources in turn, so that it handles the acknowledgments of
-//! a TCP stream before it blocks.
+//! Packet worker threads. The first worker serves the UDP socket, and the TAP devices are
+//! distributed among the others, if any. A worker processes a few packets from each of its sources
+//! in turn, so that it handles the acknowledgments of a TCP stream before it blocks.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -14,14 +14,15 @@ use super::receive::{Buffers, Receiver};
 use super::tap::Sender;
 use super::{Process, spawn_thread};
 
-/// Maximum number of workers. More would only add lock contention, because packets to a peer are encrypted sequentially.
+/// Maximum number of workers. More would only add lock contention, because packets to a peer are
+/// encrypted sequentially.
 const MAX_WORKERS: usize = 8;
-/// Maximum number of small packets read from one device or the socket per turn. A large packet ends the turn, so that
-/// the next processing stage can start on it without delay.
+/// Maximum number of small packets read from one device or the socket per turn. A large packet ends
+/// the turn, so that the next processing stage can start on it without delay.
 const PACKETS_PER_TURN: usize = 8;
-/// Nice value of the workers (setpriority(2)). Workers run at a higher priority than applications, as the kernel's
-/// packet processing does. With two busy CPUs, this value increases stream throughput by 8%. A value of -20 has no
-/// benefit because it starves the receiving application.
+/// Nice value of the workers (setpriority(2)). Workers run at a higher priority than applications,
+/// as the kernel's packet processing does. With two busy CPUs, this value increases stream
+/// throughput by 8%. A value of -20 has no benefit because it starves the receiving application.
 const NICE: i32 = -10;
 /// Maximum number of events per `epoll_wait` call.
 const MAX_EVENTS: usize = 32;
@@ -64,13 +65,15 @@ impl Workers {
         Ok(self.epoll_for(vni).add(file, EpollEvent::new(EpollFlags::EPOLLIN, u64::from(vni)))?)
     }
 
-    /// Deregisters a device. Closing the file is not sufficient, because the daemon may also have it open.
+    /// Deregisters a device. Closing the file is not sufficient, because the daemon may also have
+    /// it open.
     pub fn remove_tap(&self, vni: u32, file: &OwnedFd) {
         // This fails only if the device was not registered.
         let _ = self.epoll_for(vni).delete(file);
     }
 
-    /// Returns the epoll instance for a network. With multiple workers, the first one serves only the UDP socket.
+    /// Returns the epoll instance for a network. With multiple workers, the first one serves only
+    /// the UDP socket.
     fn epoll_for(&self, vni: u32) -> &Epoll {
         let tap_workers = if self.0.len() > 1 { &self.0[1..] } else { &self.0[..] };
         &tap_workers[vni as usize % tap_workers.len()]

@@ -1,4 +1,5 @@
-//! A request body that reserves memory before the handler can buffer it, and fails if it is too large or too slow.
+//! A request body that reserves memory before the handler can buffer it, and fails if it is too
+//! large or too slow.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Reserves the declared length of each message, because the decoder allocates it as soon as it reads the prefix.
+    /// Reserves the declared length of each message, because the decoder allocates it as soon as it
+    /// reads the prefix.
     fn reserve_grpc(&mut self, data: &[u8]) -> Result<(), Exceeded> {
         let Some(length) = self.largest_declared_length(data) else { return Ok(()) };
         if length > self.admitted.account.limits().message_bytes {

@@ -1,5 +1,5 @@
-//! A response body that holds the request's slot until it is dropped, and charges the caller for response data that it
-//! has not read yet.
+//! A response body that holds the request's slot until it is dropped, and charges the caller for
+//! response data that it has not read yet.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use super::{AdmittedRequest, BoxError, Protocol};
 use crate::account::Reservation;
 use crate::exceeded::Exceeded;
 
-/// Maximum number of bytes passed to the connection at a time. The remainder is buffered and counted here.
+/// Maximum number of bytes passed to the connection at a time. The remainder is buffered and
+/// counted here.
 const MAX_CHUNK_SIZE: usize = 16 << 10;
 
 /// Response body that enforces the caller's budget as it is sent.
@@ -33,7 +34,8 @@ impl<B> ResponseBody<B> {
     fn next_chunk(&mut self) -> Option<Frame<Bytes>> {
         let (data, _) = self.unsent.as_mut()?;
 
-        // Copy the chunk, because a slice would keep the whole allocation alive after its reservation is released.
+        // Copy the chunk, because a slice would keep the whole allocation alive after its
+        // reservation is released.
         let chunk = Bytes::copy_from_slice(&data[..data.len().min(MAX_CHUNK_SIZE)]);
         data.advance(chunk.len());
         if data.is_empty() {

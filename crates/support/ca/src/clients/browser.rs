@@ -1,4 +1,5 @@
-//! TLS for browsers. A browser presents no client certificate; instead, the web UI signs a message with the user's key.
+//! TLS for browsers. A browser presents no client certificate; instead, the web UI signs a message
+//! with the user's key.
 
 use std::io;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::CaError;
 use crate::digest::der_digest;
 use crate::trust::provider;
 
-/// Builds a server configuration without client authentication. Only HTTP/1.1 is offered, because the web UI's upgraded
-/// connections require it.
+/// Builds a server configuration without client authentication. Only HTTP/1.1 is offered, because
+/// the web UI's upgraded connections require it.
 pub(super) fn config(certified: Arc<CertifiedKey>) -> Result<ServerConfig, CaError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -49,7 +50,8 @@ impl ApiTls {
     }
 }
 
-/// Verifies that `signature` over `message` was created with the certificate's key, and returns the certificate digest.
+/// Verifies that `signature` over `message` was created with the certificate's key, and returns the
+/// certificate digest.
 pub fn verify_signature(
     certificate_pem: &str,
     message: &[u8],

@@ -38,7 +38,8 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// Performs the server side of the TLS handshake. A rejected client receives an alert with the reason.
+    /// Performs the server side of the TLS handshake. A rejected client receives an alert with the
+    /// reason.
     pub async fn accept(tls: &ApiTls, tcp: TcpStream) -> Result<Self, CaError> {
         let accepted = TlsAcceptor::from(tls.config.clone()).accept(tcp).into_fallible().await;
         let stream = match accepted {
@@ -60,7 +61,8 @@ impl ClientConnection {
         &self.cert_digest
     }
 
-    /// Returns whether the client negotiated HTTP/2, which `swarmctl` uses for gRPC. Docker API clients use HTTP/1.1.
+    /// Returns whether the client negotiated HTTP/2, which `swarmctl` uses for gRPC. Docker API
+    /// clients use HTTP/1.1.
     pub fn is_grpc(&self) -> bool {
         let (_, session) = self.stream.get_ref();
         session.alpn_protocol() == Some(HTTP_2)
@@ -93,7 +95,8 @@ impl Connected for ClientConnection {
     }
 }
 
-/// Shuts down the write half and drains the input. Closing a socket with unread input would discard the last data written.
+/// Shuts down the write half and drains the input. Closing a socket with unread input would discard
+/// the last data written.
 pub async fn close_gracefully(mut tcp: TcpStream) {
     let mut buffer = [0; 4096];
     let drain = async {

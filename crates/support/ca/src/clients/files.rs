@@ -40,7 +40,8 @@ impl ClientCredentials {
         Ok(Self(Arc::new(config)))
     }
 
-    /// Connects to a node's API listener. Fails with `PermissionDenied` if the cluster rejects the client.
+    /// Connects to a node's API listener. Fails with `PermissionDenied` if the cluster rejects the
+    /// client.
     pub async fn connect(
         &self,
         host: &str,
@@ -52,8 +53,8 @@ impl ClientCredentials {
         let stream = TlsConnector::from(self.0.clone()).connect(name, tcp).await?;
         let mut stream = BufReader::new(stream);
 
-        // In TLS 1.3 the client finishes its handshake before the server has verified it. Wait for the server's first
-        // data, so that a rejection is reported here.
+        // In TLS 1.3 the client finishes its handshake before the server has verified it. Wait for
+        // the server's first data, so that a rejection is reported here.
         let first_data = stream.fill_buf().await.map_err(map_tls_alert)?;
         if first_data.is_empty() {
             let message = "the node closed the connection";

@@ -1,5 +1,5 @@
-//! The cluster's CA for routes. Users choose the hosts, so it shares neither its key nor its name with the root CA: no node,
-//! manager or API client trusts its certificates.
+//! The cluster's CA for routes. Users choose the hosts, so it shares neither its key nor its name
+//! with the root CA: no node, manager or API client trusts its certificates.
 
 use std::time::{Duration, SystemTime};
 

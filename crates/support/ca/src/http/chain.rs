@@ -17,8 +17,9 @@ use crate::root::encode_pem;
 const MAX_CHAIN_BYTES: usize = 32 << 10;
 const NANOS_PER_SEC: i64 = 1_000_000_000;
 
-/// Parses a chain, with the server's certificate first, and verifies that the key belongs to it. Both may be in the same
-/// text: the result contains only the certificates in `chain_pem`, and only the key in `key_pem`.
+/// Parses a chain, with the server's certificate first, and verifies that the key belongs to it.
+/// Both may be in the same text: the result contains only the certificates in `chain_pem`, and only
+/// the key in `key_pem`.
 pub fn parse_certificate(chain: &[u8], key: &[u8]) -> Result<IssuedCertificate, CaError> {
     // The errors of the PEM parser can quote the input, which may contain the key. Discard them.
     let chain = CertificateDer::pem_slice_iter(chain)
@@ -108,7 +109,8 @@ fn host_name(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// Returns whether `certificate` is valid for a route host. A wildcard host requires the same wildcard.
+/// Returns whether `certificate` is valid for a route host. A wildcard host requires the same
+/// wildcard.
 pub fn covers(certificate: &IssuedCertificate, host: &str) -> bool {
     host.is_empty() || certificate.names.iter().any(|name| name_covers(name, host))
 }
@@ -126,7 +128,8 @@ fn name_covers(name: &str, host: &str) -> bool {
     }
 }
 
-/// Returns the authority key identifier and the serial number, which identify a certificate to an ACME server.
+/// Returns the authority key identifier and the serial number, which identify a certificate to an
+/// ACME server.
 pub fn renewal_id(chain_pem: &str) -> Option<(Vec<u8>, Vec<u8>)> {
     let der = CertificateDer::from_pem_slice(chain_pem.as_bytes()).ok()?;
     let (_, leaf) = x509_parser::parse_x509_certificate(&der).ok()?;

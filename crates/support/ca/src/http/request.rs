@@ -23,8 +23,8 @@ pub fn signing_request(host: &str, key_pem: &str) -> Result<Vec<u8>, CaError> {
     Ok(request.der().to_vec())
 }
 
-/// Returns the certificate and key, as PEM, that respond to a TLS-ALPN-01 challenge (RFC 8737). `digest` is the SHA-256
-/// digest of the key authorization.
+/// Returns the certificate and key, as PEM, that respond to a TLS-ALPN-01 challenge (RFC 8737).
+/// `digest` is the SHA-256 digest of the key authorization.
 pub fn tls_alpn_certificate(host: &str, digest: &[u8]) -> Result<(String, String), CaError> {
     const CONTEXT: &str = "challenge certificate";
     let digest = <&[u8; 32]>::try_from(digest).map_err(|e| CaError::malformed(CONTEXT, e))?;

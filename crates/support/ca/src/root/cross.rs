@@ -1,5 +1,5 @@
-//! Cross-signing for root CA rotation. The old root CA signs the name and key of the new one, so nodes that trust only
-//! the old root CA accept certificates issued by the new one.
+//! Cross-signing for root CA rotation. The old root CA signs the name and key of the new one, so
+//! nodes that trust only the old root CA accept certificates issued by the new one.
 
 use std::time::SystemTime;
 
@@ -18,8 +18,8 @@ use crate::CaError;
 const ERROR_CONTEXT: &str = "root certificate";
 
 impl Root {
-    /// Returns a PEM certificate with the name and key of `new`, signed by this CA. It expires with the earlier of the
-    /// two root certificates.
+    /// Returns a PEM certificate with the name and key of `new`, signed by this CA. It expires with
+    /// the earlier of the two root certificates.
     pub fn cross_sign(&self, new: &Root, now: SystemTime) -> Result<String, CaError> {
         let old = parse_certificate(self)?;
         let new = parse_certificate(new)?;

@@ -1,4 +1,5 @@
-//! Import of a user-supplied root CA. Certificates that would cause failures later are rejected up front.
+//! Import of a user-supplied root CA. Certificates that would cause failures later are rejected up
+//! front.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +21,8 @@ const KEY_CONTEXT: &str = "CA key";
 const MIN_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Root {
-    /// Imports a user-supplied root CA. Fails unless it is usable and valid for at least a year from `now`.
+    /// Imports a user-supplied root CA. Fails unless it is usable and valid for at least a year
+    /// from `now`.
     pub fn import(certificate_pem: &str, key_pem: &str, now: SystemTime) -> Result<Self, CaError> {
         let certificates = CertificateDer::pem_slice_iter(certificate_pem.as_bytes())
             .collect::<Result<Vec<_>, _>>()
@@ -49,7 +51,8 @@ impl Root {
         Ok(root)
     }
 
-    /// Returns whether `other` has the same public key, in which case rotating to it would have no effect.
+    /// Returns whether `other` has the same public key, in which case rotating to it would have no
+    /// effect.
     pub fn has_same_key(&self, other: &Root) -> bool {
         match (parse_certificate(self), parse_certificate(other)) {
             (Ok(this), Ok(other)) => this.public_key().raw == other.public_key().raw,

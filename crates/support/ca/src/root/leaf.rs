@@ -1,5 +1,5 @@
-//! Issuance of node, API client and API server certificates. Only the public key is taken from the signing request; the
-//! CA sets all other fields.
+//! Issuance of node, API client and API server certificates. Only the public key is taken from the
+//! signing request; the CA sets all other fields.
 
 use std::time::{Duration, SystemTime};
 
@@ -68,7 +68,8 @@ impl Root {
         self.sign_leaf(csr_der, leaf, cluster_id, validity, now)
     }
 
-    /// Issues a server certificate for the API listener of node `node_id`, valid for the DNS names and IP addresses in `names`.
+    /// Issues a server certificate for the API listener of node `node_id`, valid for the DNS names
+    /// and IP addresses in `names`.
     pub fn issue_api_server_cert(
         &self,
         csr_der: &[u8],

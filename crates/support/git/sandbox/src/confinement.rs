@@ -1,7 +1,8 @@
 //! Confinement of the process and of `git`.
 //!
-//! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to others and disappears when the
-//! process exits. A child process fills it. Only that child receives the credentials and has network access.
+//! A checkout is a size-limited tmpfs in the mount namespace of one process, so it is invisible to
+//! others and disappears when the process exits. A child process fills it. Only that child receives
+//! the credentials and has network access.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -28,11 +29,14 @@ pub(crate) const WORK_DIR: &str = "/scratch";
 pub(crate) const TREE_DIR: &str = "tree";
 /// Location of the commit's files during the conversion.
 pub const CHECKOUT_DIR: &str = "/checkout";
-/// Mount point of the tmpfs before confinement. It exists on every host, and neither process needs its contents.
+/// Mount point of the tmpfs before confinement. It exists on every host, and neither process needs
+/// its contents.
 const TMPFS_MOUNT_POINT: &str = "/sys";
-/// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could trace this one.
+/// User and group ID. No distribution assigns it, unlike `nobody`, whose other processes could
+/// trace this one.
 pub(crate) const USER_ID: u32 = 65529;
-/// Time after the daemon's timeout at which the process exits automatically, in case the daemon was killed.
+/// Time after the daemon's timeout at which the process exits automatically, in case the daemon was
+/// killed.
 const GRACE_SECONDS: u32 = 10;
 
 /// Applies the settings that all subcommands share.
@@ -105,8 +109,9 @@ pub(crate) fn run_git_process(
     let mut child = Command::new("/proc/self/exe");
     child.arg0(PROGRAM).args(args);
 
-    // The child is the first process of a PID namespace, so its exit kills all others. A thread that has unshared the
-    // namespace cannot create threads, so the main thread must not be the one.
+    // The child is the first process of a PID namespace, so its exit kills all others. A thread
+    // that has unshared the namespace cannot create threads, so the main thread must not be the
+    // one.
     let parent = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC)?;
         child.status()
@@ -136,7 +141,8 @@ fn tmpfs(subdirectory: &str, path: &'static str, writable: bool) -> Directory {
 }
 
 fn enter(confinement: Confinement) -> io::Result<()> {
-    // Links within a repository are common, and there is nothing else in the root directory for them to reach.
+    // Links within a repository are common, and there is nothing else in the root directory for
+    // them to reach.
     let confinement = Confinement { user: Some(USER_ID), follow_symlinks: true, ..confinement };
     confinement
         .enter()

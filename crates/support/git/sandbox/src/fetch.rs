@@ -83,7 +83,8 @@ impl<'a> Remote<'a> {
     fn resolve(&self) -> Result<(String, String), SourceError> {
         let name = self.repository.git_ref.as_str();
 
-        // Version 2 of the protocol needs a second request, which only pays off if the server can omit the other refs.
+        // Version 2 of the protocol needs a second request, which only pays off if the server can
+        // omit the other refs.
         let unfiltered = ["-c", "protocol.version=0", "ls-remote"];
         let (command, names) = match name {
             "" | "HEAD" => (unfiltered, vec!["HEAD".to_owned()]),
@@ -172,7 +173,8 @@ impl<'a> Remote<'a> {
         self.git.run(&args, ErrorKind::InvalidContent)
     }
 
-    /// Removes the empty directories of submodules and the pointers of LFS files, so that neither is deployed as content.
+    /// Removes the empty directories of submodules and the pointers of LFS files, so that neither
+    /// is deployed as content.
     fn remove_placeholders(&self) -> Result<Vec<OmittedPath>, SourceError> {
         let index = self.run_in_tree(&["ls-files", "-z", "--stage"])?;
 

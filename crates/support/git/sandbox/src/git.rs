@@ -15,7 +15,8 @@ pub const HOME: &str = "/scratch/home";
 pub const GIT_DIR: &str = "/scratch/git";
 /// Directories in which programs are looked up.
 pub const SEARCH_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
-/// Number of bytes at the end of the error output that are examined. The server controls its length.
+/// Number of bytes at the end of the error output that are examined. The server controls its
+/// length.
 const MAX_STDERR_BYTES: u64 = 4096;
 /// Number of lines of the error output that an error includes.
 const MAX_ERROR_LINES: usize = 2;
@@ -132,8 +133,8 @@ fn read_tail(path: &Path) -> io::Result<String> {
     Ok(complete_lines.to_owned())
 }
 
-/// Returns the first lines of the error output, which name the cause. Omits the body of HTTP errors, because the server may be
-/// one that only this host can reach.
+/// Returns the first lines of the error output, which name the cause. Omits the body of HTTP
+/// errors, because the server may be one that only this host can reach.
 fn summarize(output: &str, secrets: &[String]) -> String {
     let mut output = output.to_owned();
     for secret in secrets {

@@ -9,9 +9,11 @@ use swarm_git::{Credentials, ErrorKind, Repository, SourceError};
 
 use crate::git::{Git, HOME, write_private};
 
-/// User name for a token, unless the URL has one. GitHub requires it for the tokens of apps, and other servers accept any name.
+/// User name for a token, unless the URL has one. GitHub requires it for the tokens of apps, and
+/// other servers accept any name.
 const TOKEN_USER: &str = "x-access-token";
-/// File that the credential helper creates. Git only calls the helper after the server has responded with status 401.
+/// File that the credential helper creates. Git only calls the helper after the server has
+/// responded with status 401.
 const UNAUTHORIZED_MARKER: &str = "unauthorized";
 
 /// Configures `git` for the repository.
@@ -37,8 +39,9 @@ pub fn configure(repository: &Repository, url: &GitUrl) -> Result<Git, SourceErr
     Git::new(&config, vec![encoded, secret.to_owned()])
 }
 
-/// Configures `git` for a clone, whose submodules may be on other servers. `credentials` are a result
-/// of [`swarm_git::split_credentials`], and `git` sends them only to the server that they name.
+/// Configures `git` for a clone, whose submodules may be on other servers. `credentials` are a
+/// result of [`swarm_git::split_credentials`], and `git` sends them only to the server that they
+/// name.
 pub fn configure_clone(credentials: Option<&Credentials>) -> Result<Git, SourceError> {
     let mut config = String::new();
     for protocol in ["https", "http", "git"] {
@@ -51,7 +54,8 @@ pub fn configure_clone(credentials: Option<&Credentials>) -> Result<Git, SourceE
 
     if let Some(credentials) = credentials {
         write_private("credentials", &format!("{}\n", credentials.0))?;
-        // `erase` is ignored. Otherwise, a second attempt would report rejected credentials as missing.
+        // `erase` is ignored. Otherwise, a second attempt would report rejected credentials as
+        // missing.
         config += &format!(
             "[credential]\nhelper = \"!f() {{ test $1 != get || \
              git credential-store --file={HOME}/credentials get; }}; f\"\n"
@@ -60,7 +64,8 @@ pub fn configure_clone(credentials: Option<&Credentials>) -> Result<Git, SourceE
     Git::new(&config, Vec::new())
 }
 
-/// Returns the settings that select the trusted certificates. The defaults of curl may refer to files outside the sandbox.
+/// Returns the settings that select the trusted certificates. The defaults of curl may refer to
+/// files outside the sandbox.
 fn trust_settings(ca_pem: &str) -> Result<String, SourceError> {
     let bundle = if ca_pem.is_empty() {
         swarm_confine::ca_bundles().find(|path| path.is_file())
@@ -69,7 +74,8 @@ fn trust_settings(ca_pem: &str) -> Result<String, SourceError> {
         Some(Path::new(HOME).join("ca.pem"))
     };
 
-    // An empty directory replaces the default one, which would add the system's certificates to those of the repository.
+    // An empty directory replaces the default one, which would add the system's certificates to
+    // those of the repository.
     std::fs::create_dir_all(Path::new(HOME).join("certs"))
         .map_err(|error| SourceError::internal("create a directory", error))?;
 

@@ -19,8 +19,9 @@ pub fn configure(repository: &Repository) -> Result<Git, SourceError> {
     }
     write_private("known_hosts", &format!("{}\n", repository.known_hosts))?;
 
-    // `KnownHostsCommand` adds no keys. It records the one that the server offered, for the error message.
-    // The sntrup key exchanges take 85 ms of CPU time, four times as much as the rest of a poll. ML-KEM remains enabled.
+    // `KnownHostsCommand` adds no keys. It records the one that the server offered, for the error
+    // message. The sntrup key exchanges take 85 ms of CPU time, four times as much as the rest of a
+    // poll. ML-KEM remains enabled.
     let config = format!(
         "IgnoreUnknown KnownHostsCommand\n\
          BatchMode yes\nLogLevel ERROR\nConnectTimeout 20\nServerAliveInterval 20\n\

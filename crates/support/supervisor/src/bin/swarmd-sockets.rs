@@ -1,5 +1,5 @@
-//! `swarmd-sockets`: holds the daemon's listening sockets across restarts. It is started by `swarmd` and outlives it.
-//! The implementation is in the library's `socket_keeper` module.
+//! `swarmd-sockets`: holds the daemon's listening sockets across restarts. It is started by
+//! `swarmd` and outlives it. The implementation is in the library's `socket_keeper` module.
 #![forbid(unsafe_code)]
 
 use std::path::Path;

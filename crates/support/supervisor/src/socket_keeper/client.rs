@@ -1,5 +1,5 @@
-//! Requests to `swarmd-sockets`. While a daemon is connected, the keeper process does not accept connections on the
-//! stored sockets.
+//! Requests to `swarmd-sockets`. While a daemon is connected, the keeper process does not accept
+//! connections on the stored sockets.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -10,7 +10,8 @@ use super::protocol::{FileId, Request};
 use crate::client::Client;
 
 impl Client<Request> {
-    /// Returns the stored socket for `path`, or `None` if no socket is stored or the path now refers to a different file.
+    /// Returns the stored socket for `path`, or `None` if no socket is stored or the path now
+    /// refers to a different file.
     pub fn fetch(&mut self, path: &Path) -> io::Result<Option<UnixListener>> {
         let (response, fds) = self.call(&Request::Take { path: path.to_owned() }, &[])?;
 

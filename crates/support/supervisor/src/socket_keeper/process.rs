@@ -1,5 +1,6 @@
-//! Main loop of the keeper process. The stored sockets are idle while a daemon is connected or restarting. If no daemon
-//! reconnects in time, clients receive an error instead of blocking indefinitely.
+//! Main loop of the keeper process. The stored sockets are idle while a daemon is connected or
+//! restarting. If no daemon reconnects in time, clients receive an error instead of blocking
+//! indefinitely.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -18,7 +19,8 @@ use super::protocol::{FileId, Request, Response};
 const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// I/O timeout for control connections and rejected clients.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of control connections. Only the current daemon and its replacement are expected to connect.
+/// Maximum number of control connections. Only the current daemon and its replacement are expected
+/// to connect.
 const MAX_PEERS: usize = 16;
 /// HTTP response sent while no daemon is running, in the Docker Engine API error format.
 const UNAVAILABLE_RESPONSE: &str = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: \
@@ -37,7 +39,8 @@ struct SocketKeeper {
     grace_period: Duration,
 }
 
-/// Control connection. Any root process can connect, so a peer is only treated as a daemon after its first valid request.
+/// Control connection. Any root process can connect, so a peer is only treated as a daemon after
+/// its first valid request.
 struct Peer {
     stream: UnixStream,
     is_daemon: bool,
@@ -107,8 +110,8 @@ impl SocketKeeper {
         Ok(true)
     }
 
-    /// Adds a peer unless it runs as a different user. At the connection limit, evicts the oldest peer that has not sent
-    /// a request.
+    /// Adds a peer unless it runs as a different user. At the connection limit, evicts the oldest
+    /// peer that has not sent a request.
     fn add_peer(&mut self, stream: UnixStream) {
         let user = socket_peercred(&stream).map(|peer| peer.uid);
         if user != Ok(geteuid()) {
@@ -172,8 +175,8 @@ impl SocketKeeper {
     }
 }
 
-/// Reads one request from `peer` and sends the response. Returns `false` on shutdown. Fails if the peer disconnected or
-/// sent an invalid request.
+/// Reads one request from `peer` and sends the response. Returns `false` on shutdown. Fails if the
+/// peer disconnected or sent an invalid request.
 fn handle_request(
     peer: &mut Peer,
     stored: &mut BTreeMap<PathBuf, StoredSocket>,

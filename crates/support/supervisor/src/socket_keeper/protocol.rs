@@ -1,5 +1,5 @@
-//! Control protocol between the daemon and the keeper process. It must remain backward compatible, because a daemon may
-//! connect to a keeper from an older release.
+//! Control protocol between the daemon and the keeper process. It must remain backward compatible,
+//! because a daemon may connect to a keeper from an older release.
 
 use std::fs;
 use std::io;
@@ -37,7 +37,8 @@ impl Protocol for Request {
 /// Response from the keeper.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Response {
-    /// Identity of the socket file at the time it was stored. `None` if no socket was requested or found.
+    /// Identity of the socket file at the time it was stored. `None` if no socket was requested or
+    /// found.
     pub file: Option<FileId>,
 }
 

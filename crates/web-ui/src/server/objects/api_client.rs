@@ -1,4 +1,5 @@
-//! API clients. The browser generates the key of a new client and assembles its context file, so the key is never sent.
+//! API clients. The browser generates the key of a new client and assembles its context file, so
+//! the key is never sent.
 
 use std::time::{Duration, SystemTime};
 
@@ -131,7 +132,8 @@ pub struct CreateForm {
     csr: String,
 }
 
-/// Creates a client. Returns the paths and contents of the files in its context archive as JSON, with an empty key.
+/// Creates a client. Returns the paths and contents of the files in its context archive as JSON,
+/// with an empty key.
 pub async fn create(context: Context, Form(form): Form<CreateForm>) -> Result<String, HttpError> {
     let role = match form.role {
         Role::Viewer => ClientRole::Viewer,

@@ -1,4 +1,5 @@
-//! Standalone containers of all nodes. Only admins can change them, and the nodes redact their details for other users.
+//! Standalone containers of all nodes. Only admins can change them, and the nodes redact their
+//! details for other users.
 
 use axum::extract::{Path, Query};
 use maud::{Markup, html};

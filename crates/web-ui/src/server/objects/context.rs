@@ -1,4 +1,5 @@
-//! Data sources of a panel: the user's client, the shared cluster cache, and the engines of the nodes.
+//! Data sources of a panel: the user's client, the shared cluster cache, and the engines of the
+//! nodes.
 
 use std::time::Duration;
 
@@ -79,7 +80,8 @@ impl FromRequestParts<Server> for Context {
 }
 
 impl Context {
-    /// Locks the cached state. It is not redacted for the user, so only fields that viewers can read may be shown.
+    /// Locks the cached state. It is not redacted for the user, so only fields that viewers can
+    /// read may be shown.
     pub fn cluster(&self) -> RwLockReadGuard<'_, ClusterState> {
         self.cache.read()
     }

@@ -8,7 +8,8 @@ use swarm_client::engine::api_path;
 use crate::cluster::{ClusterState, stack_name};
 use crate::permissions::Permissions;
 
-/// Returns the URL of an action, such as `/networks/remove`, for the object `name` on the node `node_id`.
+/// Returns the URL of an action, such as `/networks/remove`, for the object `name` on the node
+/// `node_id`.
 pub fn action_url(segments: [&str; 2], name: &str, node_id: &str) -> String {
     api_path(&segments, &[("name", name), ("node", node_id)])
 }
@@ -91,7 +92,8 @@ pub fn checkbox(label: &str, name: &str) -> Markup {
     html! { label { input type="checkbox" name=(name) value="true"; " " (label) } }
 }
 
-/// Renders the name field of a new object. An operator of specific stacks must also select the stack.
+/// Renders the name field of a new object. An operator of specific stacks must also select the
+/// stack.
 pub fn name_fields(permissions: &Permissions) -> Markup {
     let stacks = permissions.stacks();
     let Some(first) = stacks.first() else { return required_field("Name", "name", "") };
@@ -123,8 +125,9 @@ pub fn annotations(name: &str, stack: &str) -> Annotations {
     Annotations { name: name.trim().to_owned(), labels: label.into_iter().collect() }
 }
 
-/// Returns whether the user is offered the operations on a volume and its backups. An operator has access to the volumes whose
-/// name belongs to its stacks, unless a service that it cannot control uses them.
+/// Returns whether the user is offered the operations on a volume and its backups. An operator has
+/// access to the volumes whose name belongs to its stacks, unless a service that it cannot control
+/// uses them.
 pub fn may_access_volume(permissions: &Permissions, cluster: &ClusterState, name: &str) -> bool {
     if permissions.is_admin() {
         return true;

@@ -1,4 +1,5 @@
-//! Secrets and configs, with their versions and the services that use them. The managers never return a secret's data.
+//! Secrets and configs, with their versions and the services that use them. The managers never
+//! return a secret's data.
 
 pub mod action;
 pub mod kind;
@@ -149,7 +150,8 @@ pub async fn list<K: Kind>(context: Context) -> Panel {
     }))
 }
 
-/// Renders a secret or config. `name` selects its current version, or is the name of another version.
+/// Renders a secret or config. `name` selects its current version, or is the name of another
+/// version.
 pub async fn details<K: Kind>(context: Context, Path(name): Path<String>) -> Panel {
     let files = K::list(&context.client).await?;
     let cluster = context.cluster();

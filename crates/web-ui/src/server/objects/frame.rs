@@ -1,4 +1,5 @@
-//! Page frames: the heading and the empty panels. A frame contains nothing but its URL and the user's permissions.
+//! Page frames: the heading and the empty panels. A frame contains nothing but its URL and the
+//! user's permissions.
 
 use axum::extract::{Extension, MatchedPath, Query, RawPathParams, State};
 use axum::http::{HeaderMap, Uri};

@@ -92,7 +92,8 @@ pub fn group(inventories: &[(Node, Inventory)]) -> Vec<Image<'_>> {
     }
 
     let mut images: Vec<Image<'_>> = images.into_values().collect();
-    // Workers pull by digest, so they report only the repository of an image that a manager has tagged.
+    // Workers pull by digest, so they report only the repository of an image that a manager has
+    // tagged.
     for Image { names, .. } in &mut images {
         let tagged = names.iter().filter_map(|name| name.rsplit_once(':'));
         let repositories: BTreeSet<&str> = tagged.map(|(repository, _)| repository).collect();

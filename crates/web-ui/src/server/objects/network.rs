@@ -1,4 +1,5 @@
-//! Networks: the cluster's networks with their services and addresses, and the local networks of the nodes.
+//! Networks: the cluster's networks with their services and addresses, and the local networks of
+//! the nodes.
 
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};
@@ -100,7 +101,8 @@ fn subnets(network: &Network) -> String {
     all.filter(|subnet| !subnet.is_empty()).cloned().collect::<Vec<_>>().join(", ")
 }
 
-/// Renders the button if the user may remove the network and no service uses it. Published ports depend on the ingress network.
+/// Renders the button if the user may remove the network and no service uses it. Published ports
+/// depend on the ingress network.
 fn remove_button(
     network: &Network,
     permissions: &Permissions,

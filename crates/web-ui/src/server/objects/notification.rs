@@ -1,4 +1,5 @@
-//! Notification targets and their delivery status. The managers allow these requests only for admins.
+//! Notification targets and their delivery status. The managers allow these requests only for
+//! admins.
 
 use axum::extract::{Form, Query};
 use maud::{Markup, html};

@@ -1,4 +1,5 @@
-//! Search across all object types. Objects on the nodes are a separate panel, so that a slow node does not delay the rest.
+//! Search across all object types. Objects on the nodes are a separate panel, so that a slow node
+//! does not delay the rest.
 
 use axum::extract::Query;
 use maud::{Markup, html};
@@ -42,7 +43,8 @@ impl Matches {
         Self { text: query.q.trim().to_lowercase(), rows: Vec::new() }
     }
 
-    /// Adds an object if one of `names` contains the text or `id` starts with it. `row` renders its link and its details.
+    /// Adds an object if one of `names` contains the text or `id` starts with it. `row` renders its
+    /// link and its details.
     fn add(&mut self, kind: &str, names: &[&str], id: &str, row: impl FnOnce() -> [Markup; 2]) {
         let names: Vec<String> = names.iter().map(|name| name.to_lowercase()).collect();
         let id = id.strip_prefix("sha256:").unwrap_or(id);

@@ -16,7 +16,8 @@ use crate::server::fragment_response;
 
 const NANO_CPUS_PER_CPU: f64 = 1e9;
 
-/// Renders the summary. The spec is requested as the user, so the managers redact it for the user's role.
+/// Renders the summary. The spec is requested as the user, so the managers redact it for the user's
+/// role.
 pub async fn summary(context: Context, Path(service): Path<String>) -> Panel {
     let response = found(call!(context.client, get_service, GetServiceRequest { service }))?;
     let spec = response.and_then(|response| response.service?.spec).unwrap_or_default();

@@ -101,7 +101,8 @@ pub fn created(object: &impl Stored) -> Markup {
     ago(object.meta().and_then(|meta| meta.created_at.as_ref()))
 }
 
-/// Renders a link to the page of an object that is identified by its name. `noun` is the first segment of the path.
+/// Renders a link to the page of an object that is identified by its name. `noun` is the first
+/// segment of the path.
 pub fn link(noun: &str, name: &str) -> Markup {
     html! { a href=(api_path(&[noun, name], &[])) { (name) } }
 }

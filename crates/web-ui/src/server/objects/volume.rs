@@ -1,4 +1,5 @@
-//! Volume page: the copies of a volume, its recent operations, and moves. The list of volumes is a live view.
+//! Volume page: the copies of a volume, its recent operations, and moves. The list of volumes is a
+//! live view.
 
 use axum::extract::{Form, Path, Query};
 use maud::{Markup, html};

@@ -1,4 +1,5 @@
-//! Password verification with bounded CPU time, fairness between clients, and a cache of valid credentials.
+//! Password verification with bounded CPU time, fairness between clients, and a cache of valid
+//! credentials.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -57,7 +58,8 @@ pub struct Verifier {
     threads: Arc<Semaphore>,
 }
 
-/// Each queue runs one verification at a time, so a client that floods the proxy delays other clients by at most one.
+/// Each queue runs one verification at a time, so a client that floods the proxy delays other
+/// clients by at most one.
 struct Queue {
     places: Semaphore,
     turn: Arc<Semaphore>,

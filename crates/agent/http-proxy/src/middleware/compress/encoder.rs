@@ -79,7 +79,8 @@ impl Encoder {
     }
 }
 
-/// A body that is compressed while it is read. Whenever the source pauses, the client receives all data so far.
+/// A body that is compressed while it is read. Whenever the source pauses, the client receives all
+/// data so far.
 pub struct Compressed {
     source: Body,
     /// `None` after the last data frame.

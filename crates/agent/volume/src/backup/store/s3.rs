@@ -28,7 +28,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(12);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(180);
 /// Size above which an upload uses [`UPLOAD_TIMEOUT`], in bytes.
 const LARGE_UPLOAD_SIZE: usize = 64 << 10;
-/// Retry policy for all requests. With [`READ_TIMEOUT`], an unresponsive server fails a job within 30 seconds.
+/// Retry policy for all requests. With [`READ_TIMEOUT`], an unresponsive server fails a job within
+/// 30 seconds.
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(250),
@@ -144,8 +145,9 @@ fn invalid_configuration(error: impl Error) -> JobError {
     other(format_args!("invalid S3 configuration: {}", root_cause(&error)))
 }
 
-/// Classifies the cause of a failed request. Only the code of an S3 error response is used, because the other elements may
-/// contain the access key ID and the signature. `object_store` exposes the response only as text.
+/// Classifies the cause of a failed request. Only the code of an S3 error response is used, because
+/// the other elements may contain the access key ID and the signature. `object_store` exposes the
+/// response only as text.
 fn describe(cause: &str) -> (ErrorKind, String) {
     let Some((_, rest)) = cause.split_once("<Code>") else {
         let cause = printable_prefix(cause);

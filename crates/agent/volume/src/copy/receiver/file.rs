@@ -46,7 +46,8 @@ impl QueuedFile {
         })
     }
 
-    /// Returns the hashes of the blocks in an extent. A hole matches no data, so that written zeros are allocated.
+    /// Returns the hashes of the blocks in an extent. A hole matches no data, so that written zeros
+    /// are allocated.
     pub fn hashes(&self, extent: Extent, buffer: &mut [u8]) -> Result<Vec<u8>> {
         let data = block::read(&self.file, extent, buffer).context("read", &self.path)?;
 
@@ -62,14 +63,16 @@ impl QueuedFile {
         Ok(hashes)
     }
 
-    /// Writes an extent, and starts the writeback of long runs so that the sync after the pass is short.
+    /// Writes an extent, and starts the writeback of long runs so that the sync after the pass is
+    /// short.
     pub fn write(&mut self, extent: Extent, data: &[u8]) -> Result<()> {
         self.file.write_all_at(data, extent.start).context("write", &self.path)?;
 
         let start = if self.dirty.end == extent.start { self.dirty.start } else { extent.start };
         self.dirty = Extent { start, end: extent.end };
         if self.dirty.size() >= WRITEBACK_SIZE {
-            // This evicts only clean pages, so the next pass still finds the data in the page cache.
+            // This evicts only clean pages, so the next pass still finds the data in the page
+            // cache.
             let len = NonZeroU64::new(self.dirty.size());
             rustix::fs::fadvise(&self.file, start, len, Advice::DontNeed)
                 .context("write", &self.path)?;

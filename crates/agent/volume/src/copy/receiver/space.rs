@@ -41,7 +41,8 @@ impl<'a> Space<'a> {
         self.remaining = self.remaining.saturating_sub(bytes);
     }
 
-    /// Adds the sizes to an error that was caused by a full filesystem. Returns others, such as for a quota, unchanged.
+    /// Adds the sizes to an error that was caused by a full filesystem. Returns others, such as for
+    /// a quota, unchanged.
     pub fn explain(&self, error: Error) -> Error {
         if !error.is_disk_full() {
             return error;
@@ -52,7 +53,8 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Returns the number of usable bytes. Fails if there are fewer than `bytes`, or fewer free inodes than `inodes`.
+    /// Returns the number of usable bytes. Fails if there are fewer than `bytes`, or fewer free
+    /// inodes than `inodes`.
     fn check(&self, bytes: u64, inodes: u64) -> Result<u64> {
         let stat = rustix::fs::fstatvfs(self.root).context("determine the free space of", "")?;
         let available = stat.f_bavail.saturating_mul(stat.f_frsize);

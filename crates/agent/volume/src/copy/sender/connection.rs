@@ -27,7 +27,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const UNEXPECTED: Error = Error::Protocol("unexpected response");
 
-/// Connection to the receiver. While it is live, operations fail with [`Error::Canceled`] once the daemon finalizes.
+/// Connection to the receiver. While it is live, operations fail with [`Error::Canceled`] once the
+/// daemon finalizes.
 pub struct Connection {
     output: BufWriter<File>,
     responses: Receiver<Result<Response>>,

@@ -1,4 +1,5 @@
-//! Transfer of the blocks of one file that differ from the receiver's. Hashes are streamed, so any size fits in memory.
+//! Transfer of the blocks of one file that differ from the receiver's. Hashes are streamed, so any
+//! size fits in memory.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -34,7 +35,8 @@ impl Segments<'_> {
         }
 
         if start >= self.data_end {
-            // A hole at the end includes all of the last block, which would otherwise remain allocated.
+            // A hole at the end includes all of the last block, which would otherwise remain
+            // allocated.
             let file_end = self.size.next_multiple_of(BLOCK_SIZE).min(i64::MAX.cast_unsigned());
             self.offset = block::next_data(self.file, start)?.unwrap_or(file_end);
             if self.offset > start {
@@ -51,7 +53,8 @@ impl Segments<'_> {
     }
 }
 
-/// Sends the holes and the differing blocks of a file, and returns the number of data bytes. `buffer` holds a chunk.
+/// Sends the holes and the differing blocks of a file, and returns the number of data bytes.
+/// `buffer` holds a chunk.
 pub fn send(
     connection: &mut Connection,
     source: &SourceFile<'_>,

@@ -7,7 +7,8 @@ use super::*;
 const FLAGS: &str = "--providers.swarm --entryPoints.plain.address=:8000 \
     --entrypoints.edge.address :8443 --entrypoints.private.address=:9000";
 
-/// Returns a Traefik service that publishes ports 80, 443 and 9000, and defines the middleware `auth`.
+/// Returns a Traefik service that publishes ports 80, 443 and 9000, and defines the middleware
+/// `auth`.
 fn traefik(flags: &str, change: impl FnOnce(&mut ContainerSpec)) -> Service {
     let labels = format!("middlewares.auth.basicauth.users={USERS}");
     let mut service = service("edge", "traefik", &labels);

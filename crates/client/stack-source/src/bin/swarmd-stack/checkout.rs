@@ -1,4 +1,5 @@
-//! The `checkout` subcommand, which converts the Compose files of a commit and archives its build contexts.
+//! The `checkout` subcommand, which converts the Compose files of a commit and archives its build
+//! contexts.
 #![forbid(unsafe_code)]
 
 use std::io;

@@ -1,4 +1,5 @@
-//! Build contexts in the checkout. The process can read no other files, so neither a path nor a link can escape.
+//! Build contexts in the checkout. The process can read no other files, so neither a path nor a
+//! link can escape.
 #![forbid(unsafe_code)]
 
 use std::io::{self, Write};
@@ -16,7 +17,8 @@ use tar::HeaderMode;
 /// Maximum length of a frame of an archive, in bytes.
 const MAX_CHUNK_LEN: usize = 64 << 10;
 
-/// Returns a digest of the options and of the files in the context, which is independent of the time of the checkout.
+/// Returns a digest of the options and of the files in the context, which is independent of the
+/// time of the checkout.
 pub fn input_digest(options: &BuildOptions, omitted: &[OmittedPath]) -> io::Result<String> {
     let context = BuildContext::open(options)?;
 
@@ -46,7 +48,8 @@ pub fn send(channel: &mut Channel, options: &BuildOptions) -> io::Result<()> {
         dockerfile_name: context.dockerfile_name.clone(),
     }))?;
 
-    // Keep the modification times, because compilers compare them with the results in a cache mount.
+    // Keep the modification times, because compilers compare them with the results in a cache
+    // mount.
     let result = context.write(FrameWriter(channel), HeaderMode::Complete);
 
     // An empty frame ends the archive, and the response after it reports whether it is complete.

@@ -1,4 +1,5 @@
-//! Generates age keys and decrypts SOPS files. A process receives only the keys that its request may use.
+//! Generates age keys and decrypts SOPS files. A process receives only the keys that its request
+//! may use.
 #![forbid(unsafe_code)]
 
 use std::io;

@@ -85,7 +85,8 @@ impl RotationProgress {
 
     fn lines(&self) -> Vec<String> {
         let Self { desired_digest, node_count, reissued_count, trusting_count, .. } = self;
-        // Nodes drop the old root CA only after the managers have switched to the new one, so report 0 until then.
+        // Nodes drop the old root CA only after the managers have switched to the new one, so
+        // report 0 until then.
         let trusting = if self.is_root_replaced { *trusting_count } else { 0 };
 
         let mut lines = vec![

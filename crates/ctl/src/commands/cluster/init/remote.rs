@@ -1,4 +1,5 @@
-//! `swarmctl init USER@HOST`: installs swarmd on a host over SSH, creates a cluster on it, and saves a context for it.
+//! `swarmctl init USER@HOST`: installs swarmd on a host over SSH, creates a cluster on it, and
+//! saves a context for it.
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
@@ -21,13 +22,15 @@ use crate::provision::{PackageFlags, cancel_on_interrupt, revert};
 // Options of `init` for a remote host.
 #[derive(Args, Debug)]
 pub struct RemoteFlags {
-    /// Install swarmd on this host over SSH and create a context for it (format: [ssh://][USER@]HOST[:PORT])
+    /// Install swarmd on this host over SSH and create a context for it (format:
+    /// [ssh://][USER@]HOST[:PORT])
     #[arg(value_name = "USER@HOST", conflicts_with = "force_new_cluster")]
     pub destination: Option<Destination>,
     /// Name of the new context (default: the hostname)
     #[arg(long, value_name = "NAME", requires = "destination")]
     context_name: Option<String>,
-    /// Add a sudo rule that lets the SSH user connect to swarmd without a password, which is equivalent to root access
+    /// Add a sudo rule that lets the SSH user connect to swarmd without a password, which is
+    /// equivalent to root access
     #[arg(long, requires = "destination")]
     grant_access: bool,
     #[command(flatten)]

@@ -13,7 +13,8 @@ pub struct CloudInitFlags {
     /// Print cloud-init user data that joins a new machine with a temporary token
     #[arg(long, conflicts_with_all = ["quiet", "rotate"])]
     pub cloud_init: bool,
-    /// URL of the package (deb, rpm or tar) that the machine installs (default: swarmd is part of the machine image)
+    /// URL of the package (deb, rpm or tar) that the machine installs (default: swarmd is part of
+    /// the machine image)
     #[arg(long, value_name = "URL", requires_all = ["cloud_init", "package_sha256"])]
     package_url: Option<String>,
     /// SHA-256 checksum of the package at --package-url

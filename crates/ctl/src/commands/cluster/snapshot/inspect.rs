@@ -18,8 +18,8 @@ pub struct InspectFlags {
     key_file: Option<PathBuf>,
     #[command(flatten)]
     format: FormatFlags,
-    /// State directory of the local daemon, used to find the recovery key (default: state-dir in the daemon's
-    /// configuration file, or /var/lib/swarmd)
+    /// State directory of the local daemon, used to find the recovery key (default: state-dir in
+    /// the daemon's configuration file, or /var/lib/swarmd)
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
     /// Snapshot file

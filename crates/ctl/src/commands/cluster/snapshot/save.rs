@@ -29,7 +29,8 @@ pub struct SaveFlags {
 }
 
 impl SaveFlags {
-    /// Saves the cluster state, including all acknowledged changes, encrypted with the recovery key.
+    /// Saves the cluster state, including all acknowledged changes, encrypted with the recovery
+    /// key.
     pub async fn run(self, client: &Client) -> Result<()> {
         match self.target {
             Some(target) => upload(client, target).await?,

@@ -1,4 +1,5 @@
-//! The archive of a support bundle. Workers are not trusted, so their names are validated before they become paths.
+//! The archive of a support bundle. Workers are not trusted, so their names are validated before
+//! they become paths.
 
 use std::io::Write;
 use std::time::UNIX_EPOCH;

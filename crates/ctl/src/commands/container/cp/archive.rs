@@ -82,8 +82,9 @@ pub fn pack(source: &Path, name: &str, writer: impl Write) -> Result<()> {
     Ok(())
 }
 
-/// Extracts an archive. The source container is untrusted, so writes are confined to the target and never follow
-/// symlinks from the archive or from an earlier copy. Files are owned by the current user unless `keep_owners` is set.
+/// Extracts an archive. The source container is untrusted, so writes are confined to the target and
+/// never follow symlinks from the archive or from an earlier copy. Files are owned by the current
+/// user unless `keep_owners` is set.
 pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Result<()> {
     let mut archive = Archive::new(reader);
     archive.set_preserve_ownerships(keep_owners);
@@ -124,15 +125,16 @@ pub fn unpack(reader: impl Read, target: &CopyTarget, keep_owners: bool) -> Resu
     Ok(())
 }
 
-/// Checks that the file that a hard link points to is part of the copy, and deletes any existing file at `path` so that
-/// the link can be created.
+/// Checks that the file that a hard link points to is part of the copy, and deletes any existing
+/// file at `path` so that the link can be created.
 fn prepare_hard_link(target: &CopyTarget, path: &Path, source: &Path) -> Result<()> {
     if !source.starts_with(&target.name) {
         bail!("hard link target {} is outside the destination", source.display());
     }
 
     let root = Path::new(&target.dir);
-    // As a side effect, `create_dirs` rejects `..` and symlinks among the parent directories of `source`.
+    // As a side effect, `create_dirs` rejects `..` and symlinks among the parent directories of
+    // `source`.
     create_dirs(root, source.parent().unwrap_or(Path::new("")))?;
     match fs::remove_file(root.join(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -142,7 +144,8 @@ fn prepare_hard_link(target: &CopyTarget, path: &Path, source: &Path) -> Result<
     }
 }
 
-/// Creates the missing directories of `path` below `root`. Fails if a component exists and is not a directory.
+/// Creates the missing directories of `path` below `root`. Fails if a component exists and is not a
+/// directory.
 fn create_dirs(root: &Path, path: &Path) -> Result<()> {
     let mut current = root.to_owned();
     for component in path.components() {

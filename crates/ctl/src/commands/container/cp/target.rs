@@ -12,7 +12,8 @@ pub enum Location<'a> {
 }
 
 impl<'a> Location<'a> {
-    /// Parses `CONTAINER:PATH` or a local path. A local path that contains a colon must start with `/` or `.`.
+    /// Parses `CONTAINER:PATH` or a local path. A local path that contains a colon must start with
+    /// `/` or `.`.
     pub fn parse(argument: &'a str) -> Self {
         match argument.split_once(':') {
             Some((name, path)) if !argument.starts_with(['/', '.']) => Self::Container(name, path),
@@ -31,7 +32,8 @@ pub struct CopyTarget {
 }
 
 impl CopyTarget {
-    /// Resolves the destination for copying `source` to `dest`. `dest_is_dir` is `None` if `dest` does not exist.
+    /// Resolves the destination for copying `source` to `dest`. `dest_is_dir` is `None` if `dest`
+    /// does not exist.
     pub fn resolve(source: &str, dest: &str, dest_is_dir: Option<bool>) -> Result<Self> {
         if dest_is_dir == Some(true) {
             let only_contents = source == "." || source.ends_with("/.");
@@ -49,7 +51,8 @@ impl CopyTarget {
         Ok(Self { dir: dir.into_owned(), name })
     }
 
-    /// Returns whether the destination is inside `source`, assuming that the same container holds both paths.
+    /// Returns whether the destination is inside `source`, assuming that the same container holds
+    /// both paths.
     pub fn is_within(&self, source: &str) -> bool {
         normalize(&Path::new(&self.dir).join(&self.name)).starts_with(normalize(Path::new(source)))
     }

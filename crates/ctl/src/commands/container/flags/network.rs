@@ -12,8 +12,10 @@ const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 
 #[derive(Args, Debug)]
 pub struct NetworkFlags {
-    /// Connect the container to a local or attachable cluster network, "bridge", "host", "none" or "container:NAME"
-    /// (long format: name=...,alias=...,ip=...,ip6=...,mac-address=...,driver-opt=KEY=VALUE,gw-priority=...; repeatable)
+    /// Connect the container to a local or attachable cluster network, "bridge", "host", "none" or
+    /// "container:NAME" (long format:
+    /// name=...,alias=...,ip=...,ip6=...,mac-address=...,driver-opt=KEY=VALUE,gw-priority=...;
+    /// repeatable)
     #[arg(long, visible_alias = "net", value_name = "NETWORK")]
     network: Vec<String>,
     /// Add an alias for the container on the first network (repeatable)
@@ -31,7 +33,8 @@ pub struct NetworkFlags {
     /// Add a link to another container (repeatable)
     #[arg(long, value_name = "CONTAINER[:NAME]")]
     link: Vec<String>,
-    /// Publish a port or port range to the node (format: [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL]; repeatable)
+    /// Publish a port or port range to the node (format: [[ADDRESS:][PUBLISHED]:]TARGET[/PROTOCOL];
+    /// repeatable)
     #[arg(short, long, value_name = "PORT")]
     publish: Vec<String>,
     /// Publish each exposed port on a random node port
@@ -197,7 +200,8 @@ fn parse_publish(text: &str) -> Result<Vec<(String, PortBinding)>> {
     Ok(targets.into_iter().zip(bindings).collect())
 }
 
-/// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `flag_value` is only used in error messages.
+/// Expands `80`, `80-81` or `80/udp` into `PORT/PROTOCOL` entries. `flag_value` is only used in
+/// error messages.
 fn parse_container_ports(flag_value: &str, ports: &str) -> Result<Vec<String>> {
     let (ports, protocol) = ports.rsplit_once('/').unwrap_or((ports, "tcp"));
     let protocol = protocol.to_ascii_lowercase();

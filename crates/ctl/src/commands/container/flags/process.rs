@@ -91,7 +91,8 @@ struct HealthFlags {
 }
 
 impl ProcessFlags {
-    /// Adds the flags to the request. `will_attach` indicates that a client will attach before the container starts.
+    /// Adds the flags to the request. `will_attach` indicates that a client will attach before the
+    /// container starts.
     pub fn apply(&self, will_attach: bool, request: &mut CreateRequest) -> Result<()> {
         let mut env = Vec::new();
         for file in &self.env_file {

@@ -19,10 +19,12 @@ pub struct SecurityFlags {
     /// Drop a Linux capability (repeatable)
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Set a security option (no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE; repeatable)
+    /// Set a security option (no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE;
+    /// repeatable)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]], or VENDOR/CLASS=NAME for CDI; repeatable)
+    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]], or VENDOR/CLASS=NAME for
+    /// CDI; repeatable)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
     /// Allow devices that match a cgroup rule (e.g., 'c 42:* rmw'; repeatable)
@@ -52,8 +54,8 @@ pub struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    /// Adds the flags to the `HostConfig` object. Fails if `--gpus` or `--sysctl` is invalid, or if a seccomp profile
-    /// cannot be read.
+    /// Adds the flags to the `HostConfig` object. Fails if `--gpus` or `--sysctl` is invalid, or if
+    /// a seccomp profile cannot be read.
     pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
         let (cdi_names, device_paths): (Vec<_>, Vec<_>) = self
             .device
@@ -110,8 +112,8 @@ fn parse_device(text: &str) -> DeviceMapping {
     }
 }
 
-/// Replaces the file name in a `seccomp=FILE` option with the file's contents, because the file may not exist on the
-/// node. Other options are returned unchanged.
+/// Replaces the file name in a `seccomp=FILE` option with the file's contents, because the file may
+/// not exist on the node. Other options are returned unchanged.
 fn parse_security_opt(option: &str) -> Result<String> {
     match option.split_once('=') {
         Some(("seccomp", file)) if !matches!(file, "unconfined" | "builtin" | "default") => {

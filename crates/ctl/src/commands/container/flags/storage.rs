@@ -31,7 +31,8 @@ pub struct StorageFlags {
 }
 
 impl StorageFlags {
-    /// Adds the flags to the `HostConfig` object. Fails if a relative mount source cannot be resolved.
+    /// Adds the flags to the `HostConfig` object. Fails if a relative mount source cannot be
+    /// resolved.
     pub fn apply(&self, host_config: &mut HostConfig) -> Result<()> {
         let binds =
             self.volume.iter().map(|volume| absolute_source(volume)).collect::<Result<Vec<_>>>()?;
@@ -58,7 +59,8 @@ fn parse_mount(text: &str) -> Result<Mount, MountError> {
     Ok(Mount::from_api(&parse_csv(text)?))
 }
 
-/// Resolves a relative source (`.` or `..`) against the current directory, because nodes require absolute paths.
+/// Resolves a relative source (`.` or `..`) against the current directory, because nodes require
+/// absolute paths.
 fn absolute_source(source: &str) -> Result<String> {
     let (path, rest) = source.split_at(source.find(':').unwrap_or(source.len()));
     if !matches!(path.split('/').next(), Some("." | "..")) {

@@ -5,7 +5,8 @@ use std::io::{self, Stdin};
 use anyhow::{Context, Result};
 use nix::sys::termios::{SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 
-/// Guard that keeps the terminal in raw mode until dropped. All keys, including Ctrl-C, are passed through.
+/// Guard that keeps the terminal in raw mode until dropped. All keys, including Ctrl-C, are passed
+/// through.
 pub struct RawMode {
     stdin: Stdin,
     original: Termios,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
 
-/// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers to the variable or
-/// file of that name.
+/// Reads secrets specified as `id=NAME,src=FILE` or `id=NAME,env=VARIABLE`. A bare `id=NAME` refers
+/// to the variable or file of that name.
 pub fn read_secrets(args: &[String]) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut secrets = BTreeMap::new();
     for text in args {

@@ -1,4 +1,5 @@
-//! Rejects duplicate hostnames. The cluster allows them, but only one node with a hostname can be addressed by it.
+//! Rejects duplicate hostnames. The cluster allows them, but only one node with a hostname can be
+//! addressed by it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -11,7 +12,8 @@ use swarm_client::ssh::Destination;
 pub struct Hostnames(RefCell<BTreeMap<String, String>>);
 
 impl Hostnames {
-    /// Reserves the hostnames of the nodes that are not down. A reinstalled host may reuse the hostname of its old node.
+    /// Reserves the hostnames of the nodes that are not down. A reinstalled host may reuse the
+    /// hostname of its old node.
     pub fn new(nodes: &[Node]) -> Self {
         let live = nodes.iter().filter(|node| !node.is_down());
         let owners = live.map(|node| (node.hostname().to_owned(), format!("node {}", node.id)));

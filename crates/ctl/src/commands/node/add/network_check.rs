@@ -1,4 +1,5 @@
-//! Verifies that a new node exchanges container traffic with the existing nodes, by probing the ingress network.
+//! Verifies that a new node exchanges container traffic with the existing nodes, by probing the
+//! ingress network.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +24,8 @@ pub struct NetworkCheck {
     network_id: Option<String>,
     /// Hostnames of the nodes that were ready before the command started, by ID.
     peers: BTreeMap<String, String>,
-    /// Start time and results of the latest probe. A probe involves every node, so concurrent hosts share it.
+    /// Start time and results of the latest probe. A probe involves every node, so concurrent hosts
+    /// share it.
     latest: Mutex<Option<(Instant, Vec<NetworkDiagnosis>)>>,
 }
 
@@ -49,8 +51,8 @@ impl NetworkCheck {
         Ok(Self { client: client.clone(), network_id, peers, latest: Mutex::default() })
     }
 
-    /// Fails if the node reaches no peer, or if a future manager is unreachable. Returns other problems as warnings,
-    /// because they can be caused by a peer or by NAT.
+    /// Fails if the node reaches no peer, or if a future manager is unreachable. Returns other
+    /// problems as warnings, because they can be caused by a peer or by NAT.
     pub async fn verify(&self, node_id: &str, role: Role) -> Result<Vec<String>> {
         let Some(network_id) = &self.network_id else {
             return Ok(vec!["the network was not verified: there is no ingress network".into()]);
@@ -114,7 +116,8 @@ impl NetworkCheck {
     }
 }
 
-/// Evaluates the round trips between the node and each peer, which either of them may have measured.
+/// Evaluates the round trips between the node and each peer, which either of them may have
+/// measured.
 fn evaluate(
     results: &[NetworkDiagnosis],
     node_id: &str,

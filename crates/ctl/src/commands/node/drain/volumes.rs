@@ -1,4 +1,5 @@
-//! Managed volumes of a draining node. A drain is not complete while a task still waits for one of them.
+//! Managed volumes of a draining node. A drain is not complete while a task still waits for one of
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +46,8 @@ impl NodeVolumes {
         self.failed_moves.check(&self.volumes.iter().collect::<Vec<_>>())
     }
 
-    /// Returns a status line for each operation that the drain waits for: a move, or a backup that precedes it.
+    /// Returns a status line for each operation that the drain waits for: a move, or a backup that
+    /// precedes it.
     pub fn operation_lines(&self, is_terminal: bool, has_tasks: bool) -> Vec<(String, String)> {
         let mut lines = Vec::new();
         for volume in &self.volumes {

@@ -1,6 +1,8 @@
-//! `swarmctl node rm --uninstall`: takes a node out of the cluster and removes swarmd from its host over SSH.
+//! `swarmctl node rm --uninstall`: takes a node out of the cluster and removes swarmd from its host
+//! over SSH.
 //!
-//! The node object is removed last, so that an interrupted command can be repeated with the same arguments.
+//! The node object is removed last, so that an interrupted command can be repeated with the same
+//! arguments.
 
 use std::time::Duration;
 
@@ -17,7 +19,8 @@ use crate::output;
 use crate::provision::login::Login;
 use crate::provision::progress::Progress;
 
-/// Timeout for the tasks to move to other nodes. The script on the host gives up after 150 s without a request.
+/// Timeout for the tasks to move to other nodes. The script on the host gives up after 150 s
+/// without a request.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Removes nodes together with their installation.
@@ -81,7 +84,8 @@ impl Uninstaller<'_> {
         Ok(())
     }
 
-    /// Returns the node that runs on the host, or that last did. Fails if the host belongs to another node or cluster.
+    /// Returns the node that runs on the host, or that last did. Fails if the host belongs to
+    /// another node or cluster.
     async fn identify(
         &self,
         facts: &Facts,
@@ -139,7 +143,8 @@ impl Uninstaller<'_> {
         }
 
         if node.role() == NodeRole::Manager || node.desired_role() == NodeRole::Manager {
-            // Restarts the idle timeout of the script, which is too short for both a drain and a demotion.
+            // Restarts the idle timeout of the script, which is too short for both a drain and a
+            // demotion.
             host.keep_alive().await?;
             role::change_and_wait(client, &node.id, NodeRole::Worker).await?;
         }
@@ -164,7 +169,8 @@ impl Uninstaller<'_> {
     }
 }
 
-/// Returns the properties of the host. Starts an installed daemon first, because it is needed to leave the cluster.
+/// Returns the properties of the host. Starts an installed daemon first, because it is needed to
+/// leave the cluster.
 async fn inspect(host: &mut Host) -> Result<Facts> {
     let progress = Progress::new();
     let status = progress.status(&host.destination);
@@ -177,8 +183,8 @@ async fn inspect(host: &mut Host) -> Result<Facts> {
     Ok(host.facts().await?)
 }
 
-/// Fails if the host reports the ID of `node` although `destination` belongs to another node. A compromised host could
-/// otherwise have any node removed in its place.
+/// Fails if the host reports the ID of `node` although `destination` belongs to another node. A
+/// compromised host could otherwise have any node removed in its place.
 fn check_destination(node: &Node, destination: &str, nodes: &[Node]) -> Result<()> {
     match nodes.iter().find(|other| has_destination(other, destination)) {
         Some(owner) if !has_destination(node, destination) => bail!(

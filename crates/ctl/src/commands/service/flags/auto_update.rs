@@ -9,8 +9,8 @@ use swarm_api::{AutoUpdate, ServiceSpec, duration, time};
 // Options that set `ServiceSpec::auto_update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct AutoUpdateFlags {
-    /// Update the image automatically: "digest" follows its tag, a range such as "^1.2" follows new versions, and "off"
-    /// stops
+    /// Update the image automatically: "digest" follows its tag, a range such as "^1.2" follows new
+    /// versions, and "off" stops
     #[arg(long, value_name = "POLICY")]
     auto_update: Option<String>,
     /// Time between checks for a new image (default: 5m)

@@ -10,8 +10,8 @@ use swarm_api::{CanaryConfig, CanaryTimeoutAction, ServiceSpec, canary, duration
 // Options that set `ServiceSpec::canary`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct CanaryFlags {
-    /// Shift the requests of the service's routes to a new version in steps, and roll back if errors or latency increase.
-    /// The other --canary options imply it
+    /// Shift the requests of the service's routes to a new version in steps, and roll back if
+    /// errors or latency increase. The other --canary options imply it
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     canary: Option<bool>,

@@ -15,7 +15,8 @@ struct Swap(Option<i64>);
 // Cgroup options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct CgroupFlags {
-    /// Swap that a task may use in addition to its memory limit (-1 for unlimited; "default" equals the memory limit)
+    /// Swap that a task may use in addition to its memory limit (-1 for unlimited; "default" equals
+    /// the memory limit)
     #[arg(long, value_name = "SIZE", allow_hyphen_values = true, value_parser = parse_swap)]
     memory_swap: Option<Swap>,
     /// Swappiness of the task's memory (0 to 100, -1 for the default; cgroup v1 only)

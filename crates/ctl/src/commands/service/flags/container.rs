@@ -11,7 +11,8 @@ use swarm_api::{
 
 use crate::input;
 
-/// Flag value that restores the image's default entrypoint, or clears the list of added or dropped capabilities.
+/// Flag value that restores the image's default entrypoint, or clears the list of added or dropped
+/// capabilities.
 const RESET: &str = "RESET";
 
 /// Value of `--device` that removes all devices.
@@ -29,7 +30,8 @@ pub struct ContainerFlags {
     /// Container hostname
     #[arg(long)]
     hostname: Option<String>,
-    /// Replace the image's ENTRYPOINT, using shell quoting ("" clears it and requires a command, RESET restores the default)
+    /// Replace the image's ENTRYPOINT, using shell quoting ("" clears it and requires a command,
+    /// RESET restores the default)
     #[arg(long, value_name = "COMMAND")]
     entrypoint: Option<String>,
     /// Run an init process as PID 1 to reap zombies and relay signals
@@ -57,22 +59,26 @@ pub struct ContainerFlags {
     /// Drop Linux capabilities
     #[arg(long, value_name = "CAPABILITY")]
     cap_drop: Vec<String>,
-    /// Security options (no-new-privileges[=false], seccomp=FILE|unconfined|builtin, apparmor=PROFILE|unconfined|default)
+    /// Security options (no-new-privileges[=false], seccomp=FILE|unconfined|builtin,
+    /// apparmor=PROFILE|unconfined|default)
     #[arg(long, value_name = "OPTION")]
     security_opt: Vec<String>,
-    /// User namespace mode: "host" (container root is root on the node), "private" (container users are unprivileged on the
-    /// node), "auto" (private if possible) or "default" (see 'swarmctl update --default-userns')
+    /// User namespace mode: "host" (container root is root on the node), "private" (container users
+    /// are unprivileged on the node), "auto" (private if possible) or "default" (see 'swarmctl
+    /// update --default-userns')
     #[arg(long, value_name = "MODE", value_parser = userns::parse)]
     userns: Option<Userns>,
-    /// Docker API access for containers that mount /var/run/docker.sock: "full" (root access to every node),
-    /// "read-only", "off" (the container is not started) or "default" (see 'swarmctl update --default-docker-socket')
+    /// Docker API access for containers that mount /var/run/docker.sock: "full" (root access to
+    /// every node), "read-only", "off" (the container is not started) or "default" (see 'swarmctl
+    /// update --default-docker-socket')
     #[arg(long, value_name = "ACCESS", value_parser = docker_socket::parse)]
     docker_socket: Option<DockerSocket>,
     /// Give the container all capabilities and host devices (equivalent to root on the node)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     #[arg(value_name = "true|false")]
     privileged: Option<bool>,
-    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name; "none" removes all devices)
+    /// Allow access to a host device (format: /dev/PATH[:/dev/PATH[:rwm]] or vendor.com/class=name;
+    /// "none" removes all devices)
     #[arg(long, value_name = "DEVICE")]
     device: Vec<String>,
     /// OOM killer score adjustment (-1000 to 1000)
@@ -152,8 +158,8 @@ impl ContainerFlags {
         Ok(())
     }
 
-    /// Applies `--cap-add` and `--cap-drop`. Dropping a previously added capability only removes it from the add list,
-    /// and vice versa. A capability passed to both options is added.
+    /// Applies `--cap-add` and `--cap-drop`. Dropping a previously added capability only removes it
+    /// from the add list, and vice versa. A capability passed to both options is added.
     fn apply_capabilities(&self, container: &mut ContainerSpec) {
         let mut added: BTreeSet<String> = container.cap_add.drain(..).collect();
         let mut dropped: BTreeSet<String> = container.cap_drop.drain(..).collect();

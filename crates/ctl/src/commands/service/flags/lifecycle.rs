@@ -1,4 +1,5 @@
-//! Lifecycle options: hooks and dependencies. Each option replaces the whole list, because the order of hooks matters.
+//! Lifecycle options: hooks and dependencies. Each option replaces the whole list, because the
+//! order of hooks matters.
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -13,14 +14,16 @@ const HOOK_KEYS: [&str; 6] = ["command", "user", "privileged", "workdir", "env",
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct LifecycleFlags {
     /// Shell command that must succeed after the container starts (format: COMMAND or
-    /// user=...,privileged,workdir=...,env=KEY=VALUE,timeout=...,command=COMMAND; repeatable; "" removes all)
+    /// user=...,privileged,workdir=...,env=KEY=VALUE,timeout=...,command=COMMAND; repeatable; ""
+    /// removes all)
     #[arg(long, value_name = "HOOK")]
     post_start: Vec<String>,
-    /// Shell command to run before the stop signal, within the grace period (format: see --post-start)
+    /// Shell command to run before the stop signal, within the grace period (format: see
+    /// --post-start)
     #[arg(long, value_name = "HOOK")]
     pre_stop: Vec<String>,
-    /// Service to wait for (format: NAME[,condition=started|healthy|completed][,restart]; repeatable; "" removes all). With
-    /// "restart", an update of that service restarts this one
+    /// Service to wait for (format: NAME[,condition=started|healthy|completed][,restart];
+    /// repeatable; "" removes all). With "restart", an update of that service restarts this one
     #[arg(long, value_name = "DEPENDENCY")]
     depends_on: Vec<String>,
 }
@@ -54,7 +57,8 @@ fn replace<T>(
     Ok(())
 }
 
-/// Parses a command, or options followed by `command=`, which extends to the end and may therefore contain commas.
+/// Parses a command, or options followed by `command=`, which extends to the end and may therefore
+/// contain commas.
 fn parse_hook(text: &str) -> Result<Hook> {
     let first_key = text.split_once(['=', ',']).map(|(key, _)| key);
     let (options, command) = match text.strip_prefix("command=") {

@@ -173,7 +173,8 @@ pub fn update_ports(
     Ok(())
 }
 
-/// Parses `NAME` or `name=...,alias=...,ip=...,ip6=...`. Rejects options that Docker accepts but ignores.
+/// Parses `NAME` or `name=...,alias=...,ip=...,ip6=...`. Rejects options that Docker accepts but
+/// ignores.
 pub fn parse_network(flag: &str) -> Result<NetworkAttachmentConfig> {
     let mut network = NetworkAttachmentConfig::default();
     if !flag.contains('=') {

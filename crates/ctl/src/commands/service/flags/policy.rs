@@ -94,7 +94,8 @@ pub struct UpdatePolicyFlags {
     /// Fraction of tasks that may fail in an update, from 0 to 1 (default: 0)
     #[arg(long, value_name = "RATIO", value_parser = parse_ratio)]
     update_max_failure_ratio: Option<f32>,
-    /// Update order (default: stop-first, or start-first for a service with routes and no writable mounts)
+    /// Update order (default: stop-first, or start-first for a service with routes and no writable
+    /// mounts)
     #[arg(long, value_enum, value_name = "ORDER")]
     pub(super) update_order: Option<OrderFlag>,
 }

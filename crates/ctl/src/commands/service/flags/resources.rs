@@ -5,7 +5,8 @@ use swarm_api::TaskSpec;
 use swarm_api::size::parse_ram;
 use swarm_spec::resource::parse_cpus;
 
-// Resource options for `service create` and `service update`. CPU values are in nano-CPUs and memory values in bytes.
+// Resource options for `service create` and `service update`. CPU values are in nano-CPUs and
+// memory values in bytes.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct ResourceFlags {
     /// Limit CPUs

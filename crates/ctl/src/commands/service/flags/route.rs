@@ -10,7 +10,8 @@ use swarm_spec::route;
 // Route options of `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RouteFlags {
-    /// Add an HTTP route, or replace the route with the same match (format: see --route of 'service create')
+    /// Add an HTTP route, or replace the route with the same match (format: see --route of 'service
+    /// create')
     #[arg(long, value_name = "ROUTE")]
     route_add: Vec<String>,
     /// Remove the HTTP routes with this host and path
@@ -25,7 +26,8 @@ pub struct RouteFlags {
     maintenance_page: Option<PathBuf>,
 }
 
-/// Parses the values of `flag`. The error does not repeat a value, which may contain password hashes.
+/// Parses the values of `flag`. The error does not repeat a value, which may contain password
+/// hashes.
 pub fn parse_routes(flag: &str, values: &[String]) -> Result<Vec<HttpRoute>> {
     values.iter().map(|value| route::parse(value).context(flag.to_owned())).collect()
 }

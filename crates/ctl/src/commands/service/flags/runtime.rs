@@ -1,4 +1,5 @@
-//! Options for GPUs, namespaces and other settings of `docker run` that Docker services do not have.
+//! Options for GPUs, namespaces and other settings of `docker run` that Docker services do not
+//! have.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -12,7 +13,8 @@ const NONE: &str = "none";
 // Runtime options for `service create` and `service update`.
 #[derive(Args, Debug, Default, PartialEq)]
 pub struct RuntimeFlags {
-    /// GPUs that each task uses ("all", a count, device=ID[,ID...], or "none"). Tasks run on nodes that have them
+    /// GPUs that each task uses ("all", a count, device=ID[,ID...], or "none"). Tasks run on nodes
+    /// that have them
     #[arg(long, value_name = "GPUS")]
     gpus: Option<String>,
     /// Add a device cgroup rule, e.g. 'c 189:* rwm' ("none" removes all rules)
@@ -24,7 +26,8 @@ pub struct RuntimeFlags {
     /// IPC namespace mode ("private", "shareable", "none", "host", "service:NAME")
     #[arg(long, value_name = "MODE")]
     ipc: Option<String>,
-    /// Use the network namespace of a task of this service on the same node ("" removes the setting)
+    /// Use the network namespace of a task of this service on the same node ("" removes the
+    /// setting)
     #[arg(long, value_name = "SERVICE")]
     network_service: Option<String>,
     /// UTS namespace mode
@@ -116,7 +119,8 @@ impl RuntimeFlags {
     }
 }
 
-/// Returns whether the mode selects the host's namespace, and the name of the service whose namespace it selects.
+/// Returns whether the mode selects the host's namespace, and the name of the service whose
+/// namespace it selects.
 fn parse_mode(flag: &str, mode: &str, own_modes: &[&str]) -> Result<(bool, String)> {
     match mode.strip_prefix("service:") {
         Some(service) if !service.is_empty() => Ok((false, service.to_owned())),

@@ -44,8 +44,8 @@ fn try_update(create_args: &str, line: &str) -> Result<ServiceSpec, String> {
     Ok(spec)
 }
 
-/// Asserts that each JSON pointer has the expected value. `/C/` is short for `/TaskTemplate/ContainerSpec/`, and `/T/`
-/// for `/TaskTemplate/`.
+/// Asserts that each JSON pointer has the expected value. `/C/` is short for
+/// `/TaskTemplate/ContainerSpec/`, and `/T/` for `/TaskTemplate/`.
 fn assert_fields(spec: &Value, expected: &[(&str, Value)]) {
     for (pointer, value) in expected {
         let expanded =

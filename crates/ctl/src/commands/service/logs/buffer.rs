@@ -1,5 +1,5 @@
-//! Reassembles partial log lines and sorts lines from multiple tasks by timestamp. Performs no I/O; the caller provides
-//! the current time.
+//! Reassembles partial log lines and sorts lines from multiple tasks by timestamp. Performs no I/O;
+//! the caller provides the current time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use swarm_api::time::to_nanos;
 use swarm_rpc::LogMessage;
 
-/// Time for which a line is buffered in follow mode, so that older lines from other tasks can arrive.
+/// Time for which a line is buffered in follow mode, so that older lines from other tasks can
+/// arrive.
 const REORDER_DELAY: Duration = Duration::from_millis(250);
 /// Maximum expected arrival skew between lines that different tasks wrote at the same time.
 const MAX_ARRIVAL_SKEW: Duration = Duration::from_secs(10);
@@ -28,11 +29,11 @@ pub struct LineBuffer {
     incomplete: HashMap<StreamKey, LogMessage>,
     /// Complete lines with their arrival time, keyed by timestamp and arrival order.
     pending: BTreeMap<(i64, u64), (LogMessage, Instant)>,
-    /// Latest timestamp of each task. Lines are sorted by this value, so the lines of a task stay in order if its clock
-    /// moves backward.
+    /// Latest timestamp of each task. Lines are sorted by this value, so the lines of a task stay
+    /// in order if its clock moves backward.
     latest_timestamps: HashMap<String, i64>,
-    /// Snapshot of `latest_timestamps` at the last interruption, used to drop duplicates. An entry is removed when its
-    /// task produces a newer line.
+    /// Snapshot of `latest_timestamps` at the last interruption, used to drop duplicates. An entry
+    /// is removed when its task produces a newer line.
     resume_after: HashMap<String, i64>,
     buffered_bytes: usize,
     /// Number of lines added so far, which orders lines with equal timestamps.
@@ -60,8 +61,9 @@ impl LineBuffer {
         }
     }
 
-    /// Prepares for resubscribing after an interruption. Returns the timestamp to resume from, in nanoseconds; all older
-    /// lines are assumed to have been received. Lines that arrive a second time are dropped.
+    /// Prepares for resubscribing after an interruption. Returns the timestamp to resume from, in
+    /// nanoseconds; all older lines are assumed to have been received. Lines that arrive a second
+    /// time are dropped.
     pub fn prepare_resume(&mut self) -> Option<i64> {
         self.incomplete.clear();
         self.resume_after = self.latest_timestamps.clone();

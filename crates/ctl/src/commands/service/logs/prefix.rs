@@ -94,7 +94,8 @@ impl NameCache {
     }
 }
 
-/// Returns whether a line is from the HTTP proxy of a node, whose ID takes the place of the task ID.
+/// Returns whether a line is from the HTTP proxy of a node, whose ID takes the place of the task
+/// ID.
 fn is_access_log(context: &LogContext) -> bool {
     context.task_id == context.node_id
 }

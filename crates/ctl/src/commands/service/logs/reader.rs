@@ -1,4 +1,5 @@
-//! Streams task logs from the managers and prints them line by line. Follow mode resumes after a leader change.
+//! Streams task logs from the managers and prints them line by line. Follow mode resumes after a
+//! leader change.
 
 use std::future::pending;
 use std::io::{Write, stderr, stdout};
@@ -25,8 +26,8 @@ use swarm_docker_types::time::rfc3339;
 /// Maximum number of reconnects in follow mode, e.g. after a leader change or daemon restart.
 const MAX_RECONNECTS: u32 = 1000;
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// SGR color codes for prefixes: the standard colors that are legible on both dark and light backgrounds, followed by
-/// their bright variants.
+/// SGR color codes for prefixes: the standard colors that are legible on both dark and light
+/// backgrounds, followed by their bright variants.
 const COLORS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
 /// Selects the logs to read.

@@ -19,11 +19,12 @@ pub struct AddFlags {
     /// OpenID Connect issuer of the identities
     #[arg(long, alias = "certificate-oidc-issuer", value_name = "URL", requires = "identity")]
     issuer: Option<String>,
-    /// Verify the keyless signatures of all rules with this Sigstore trusted_root.json (an empty file selects the public
-    /// instance again)
+    /// Verify the keyless signatures of all rules with this Sigstore trusted_root.json (an empty
+    /// file selects the public instance again)
     #[arg(long, value_name = "FILE", requires = "identity")]
     trusted_root: Option<String>,
-    /// Reject signatures that do not name the image's repository, such as the default ones of cosign 3
+    /// Reject signatures that do not name the image's repository, such as the default ones of
+    /// cosign 3
     #[arg(long)]
     require_repository: bool,
     /// Highest vulnerability severity to allow: negligible, low, medium, high or critical

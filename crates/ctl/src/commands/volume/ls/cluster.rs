@@ -1,5 +1,5 @@
-//! Cluster-wide volume list. The managers' list lags behind the nodes and omits anonymous volumes, so it is merged with
-//! the lists of the engines that were queried.
+//! Cluster-wide volume list. The managers' list lags behind the nodes and omits anonymous volumes,
+//! so it is merged with the lists of the engines that were queried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -36,8 +36,8 @@ pub struct Entry {
     summary: Option<VolumeSummary>,
 }
 
-/// Returns the volumes that match `filters`, sorted by name and node. `nodes` contains the hostname and the matching
-/// volumes of each engine that was queried.
+/// Returns the volumes that match `filters`, sorted by name and node. `nodes` contains the hostname
+/// and the matching volumes of each engine that was queried.
 pub fn merge(
     nodes: Vec<(String, Vec<Volume>)>,
     summaries: Vec<VolumeSummary>,

@@ -32,8 +32,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Sends the existing logs, then forwards live streams until the container exits, the client detaches, or `hangup`
-    /// reports that the client has disconnected.
+    /// Sends the existing logs, then forwards live streams until the container exits, the client
+    /// detaches, or `hangup` reports that the client has disconnected.
     pub async fn run(
         self,
         client: impl AsyncRead + AsyncWrite,
@@ -52,7 +52,8 @@ impl Session {
 
         let Some(attachment) = attachment else {
             let _ = writer.shutdown().await;
-            // Closing a socket that has unread input resets the connection, which can discard the log.
+            // Closing a socket that has unread input resets the connection, which can discard the
+            // log.
             let _ = timeout(LINGER_TIMEOUT, copy(&mut reader, &mut sink())).await;
             return;
         };
@@ -88,7 +89,8 @@ impl Session {
         }
     }
 
-    /// Forwards the client's input to the container. With `StdinOnce`, also closes the container's stdin at EOF.
+    /// Forwards the client's input to the container. With `StdinOnce`, also closes the container's
+    /// stdin at EOF.
     async fn forward_input(
         &self,
         mut reader: impl AsyncRead + Unpin,

@@ -1,4 +1,5 @@
-//! `GET /containers/{id}/attach/ws`: attaches over a WebSocket. Output is sent in binary messages, without stream headers.
+//! `GET /containers/{id}/attach/ws`: attaches over a WebSocket. Output is sent in binary messages,
+//! without stream headers.
 
 use std::future::pending;
 
@@ -40,7 +41,8 @@ pub async fn attach(
 ) -> Result<Response> {
     let container = find(&api, &id)?;
     let upgrade = upgrade.map_err(|rejection| Error::invalid(rejection.body_text()))?;
-    // A browser presents its client certificate on behalf of any site, and does not apply CORS to WebSockets.
+    // A browser presents its client certificate on behalf of any site, and does not apply CORS to
+    // WebSockets.
     if api.user().is_some() && is_cross_origin(&headers) {
         let message = "cross-origin WebSocket requests are not allowed";
         return Err(Error::new(StatusCode::FORBIDDEN, message));

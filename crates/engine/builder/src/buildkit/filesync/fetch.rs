@@ -98,8 +98,8 @@ impl FetchOptions<'_> {
     }
 }
 
-/// Appends `values` to the header `name`. If any value is not valid in a header, all are percent-encoded and
-/// `<name>-encoded` is set.
+/// Appends `values` to the header `name`. If any value is not valid in a header, all are
+/// percent-encoded and `<name>-encoded` is set.
 fn append_metadata(metadata: &mut MetadataMap, name: &'static str, values: &[String]) {
     let is_encoded =
         values.iter().any(|text| text.bytes().any(|byte| !(b' '..=b'~').contains(&byte)));

@@ -1,5 +1,5 @@
-//! Writes a directory sent by a client. Paths are untrusted: every name is validated, and every parent directory is
-//! created by the receiver, so symlinks cannot escape the root.
+//! Writes a directory sent by a client. Paths are untrusted: every name is validated, and every
+//! parent directory is created by the receiver, so symlinks cannot escape the root.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File, OpenOptions};
@@ -14,8 +14,8 @@ use super::attributes::{FileKind, file_kind, permissions};
 use crate::buildkit::error::ReceiveError;
 use crate::buildkit::proto::{Packet, PacketType, Stat};
 
-/// Maximum number of outstanding file requests. With more than a few hundred, clients block until earlier responses are
-/// read, which can deadlock.
+/// Maximum number of outstanding file requests. With more than a few hundred, clients block until
+/// earlier responses are read, which can deadlock.
 const MAX_PENDING_REQUESTS: usize = 64;
 /// Maximum number of files per transfer.
 const MAX_FILES: u32 = 2_000_000;
@@ -50,7 +50,8 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    /// Creates a receiver for an empty directory with no other writers. Unchanged files are linked from `previous`.
+    /// Creates a receiver for an empty directory with no other writers. Unchanged files are linked
+    /// from `previous`.
     pub fn new(root: &Path, previous: Tree) -> Self {
         Self {
             root: root.to_owned(),
@@ -180,8 +181,9 @@ impl Receiver {
 
     /// Returns the path of the file in the previous transfer, if it is unchanged.
     fn find_unchanged(&mut self, path: &Path, stat: &Stat) -> Option<PathBuf> {
-        // Archives, package managers and reproducible builds set times in whole seconds, often the same for every version of
-        // a file. Such a time does not show that the contents are unchanged.
+        // Archives, package managers and reproducible builds set times in whole seconds, often the
+        // same for every version of a file. Such a time does not show that the contents are
+        // unchanged.
         if stat.mod_time % NANOS_PER_SEC == 0 {
             return None;
         }
@@ -260,7 +262,8 @@ fn set_mode(dest: &Path, mode: u32) -> Result<(), ReceiveError> {
     fs::set_permissions(dest, permissions).map_err(write_error(dest))
 }
 
-/// Sets the timestamps of a file, directory or symlink. `time` is in nanoseconds since the Unix epoch.
+/// Sets the timestamps of a file, directory or symlink. `time` is in nanoseconds since the Unix
+/// epoch.
 fn set_mtime(dest: &Path, time: i64) -> Result<(), ReceiveError> {
     let time = Timespec {
         tv_sec: time.div_euclid(NANOS_PER_SEC),

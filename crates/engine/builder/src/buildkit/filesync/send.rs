@@ -1,4 +1,5 @@
-//! Sends build results to the client as a directory, a tar archive of the filesystem, or an image archive.
+//! Sends build results to the client as a directory, a tar archive of the filesystem, or an image
+//! archive.
 
 use std::path::{Path, PathBuf};
 
@@ -94,7 +95,8 @@ pub async fn send_archive(
     stream_to_client(session, exporter_id, |pipe| BuildResult::write_tar(results, pipe)).await
 }
 
-/// Sends an image archive with the specified names to the exporter `exporter_id`. Returns the manifest or index digest.
+/// Sends an image archive with the specified names to the exporter `exporter_id`. Returns the
+/// manifest or index digest.
 pub async fn send_images(
     session: &Session,
     results: &[BuildResult],
@@ -134,7 +136,8 @@ fn exporter_request<T>(content: T, exporter_id: usize) -> Request<T> {
     request
 }
 
-/// Lists all files in the order that clients expect, with directories before their contents. Performs blocking I/O.
+/// Lists all files in the order that clients expect, with directories before their contents.
+/// Performs blocking I/O.
 fn list_files(trees: &[PlatformTree]) -> Result<Vec<StatEntry>> {
     let mut files = Vec::new();
     for (dir, tree) in trees {

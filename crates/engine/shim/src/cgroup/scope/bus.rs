@@ -1,4 +1,5 @@
-//! Blocking client for systemd's private D-Bus socket, which is available to root even if no bus daemon is running.
+//! Blocking client for systemd's private D-Bus socket, which is available to root even if no bus
+//! daemon is running.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -73,7 +74,8 @@ fn connect() -> Result<BufReader<UnixStream>, BusError> {
     stream.set_read_timeout(Some(CALL_TIMEOUT))?;
     stream.write_all(HANDSHAKE)?;
 
-    // systemd can overlook a message that arrives together with the handshake, so wait for its response first.
+    // systemd can overlook a message that arrives together with the handshake, so wait for its
+    // response first.
     let mut reader = BufReader::new(stream);
     let mut response = String::new();
     if reader.by_ref().take(MAX_HANDSHAKE_RESPONSE_LEN).read_line(&mut response)? == 0 {
@@ -85,7 +87,8 @@ fn connect() -> Result<BufReader<UnixStream>, BusError> {
     Ok(reader)
 }
 
-/// Sends a call that queues a job and waits for the job. systemd sends all signals to private connections.
+/// Sends a call that queues a job and waits for the job. systemd sends all signals to private
+/// connections.
 fn run_job(call: &[u8]) -> Result<(), BusError> {
     let deadline = Instant::now() + CALL_TIMEOUT;
     let mut connection = connect()?;

@@ -1,7 +1,7 @@
 //! The subset of the D-Bus wire format that is needed to manage units.
 //!
-//! The client in libcgroups cannot set unit dependencies and requires a bus daemon, and a general D-Bus library would
-//! add an async runtime to the shim.
+//! The client in libcgroups cannot set unit dependencies and requires a bus daemon, and a general
+//! D-Bus library would add an async runtime to the shim.
 
 use std::io::{self, Read};
 
@@ -76,7 +76,8 @@ impl Encoder {
         self.0[length_end - 4..length_end].copy_from_slice(&size.to_ne_bytes());
     }
 
-    /// Appends an array of type `a(sv)`. An empty one is also a valid array of any other struct type.
+    /// Appends an array of type `a(sv)`. An empty one is also a valid array of any other struct
+    /// type.
     pub fn properties(&mut self, properties: &[(&str, Value<'_>)]) {
         self.array(8, |encoder| {
             for (name, value) in properties {
@@ -121,7 +122,8 @@ impl Encoder {
         }
     }
 
-    /// Returns a call of a method of systemd's manager object, with the encoded values as its arguments.
+    /// Returns a call of a method of systemd's manager object, with the encoded values as its
+    /// arguments.
     pub fn into_call(self, method: &str, signature: &str) -> Vec<u8> {
         let mut message = Self(vec![NATIVE_ENDIAN, METHOD_CALL, 0, PROTOCOL_VERSION]);
         message.u32(length(self.0.len()));

@@ -1,12 +1,14 @@
-//! Tests against a fake hierarchy of regular files. Writes to `cgroup.procs` and `cgroup.subtree_control` are stored
-//! verbatim and move no processes. These tests do not cover real kernel behavior.
+//! Tests against a fake hierarchy of regular files. Writes to `cgroup.procs` and
+//! `cgroup.subtree_control` are stored verbatim and move no processes. These tests do not cover
+//! real kernel behavior.
 
 use std::fs;
 use std::path::Path;
 
 use super::*;
 
-/// Creates a fake hierarchy with the specified controllers. `groups` lists each cgroup and its processes.
+/// Creates a fake hierarchy with the specified controllers. `groups` lists each cgroup and its
+/// processes.
 fn fake_hierarchy(controllers: &str, groups: &[(&str, &str)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let root = [("", "1\n2\n")];

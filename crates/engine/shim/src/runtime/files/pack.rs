@@ -16,8 +16,8 @@ const FIELD_SIZE: usize = 100;
 /// Name of the GNU entries that hold longer names.
 const LONG_NAME_ENTRY: &[u8] = b"././@LongLink";
 
-/// Archives `path` under `name`. If `name` is empty, only the content of the directory is archived, and `path` may be a symlink
-/// to it. Sockets, FIFOs and devices are skipped.
+/// Archives `path` under `name`. If `name` is empty, only the content of the directory is archived,
+/// and `path` may be a symlink to it. Sockets, FIFOs and devices are skipped.
 pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
     let start = if name.is_empty() {
         Inode::lookup_following_symlinks(path)?
@@ -39,7 +39,8 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
     packer.archive.into_inner()?.flush()
 }
 
-/// Returns whether a directory is on procfs or sysfs. These files do not belong to the container and are not all readable.
+/// Returns whether a directory is on procfs or sysfs. These files do not belong to the container
+/// and are not all readable.
 fn is_pseudo_filesystem(directory: &Inode) -> bool {
     let kinds = [PROC_SUPER_MAGIC, SYSFS_MAGIC];
     fstatfs(directory).is_ok_and(|stat| kinds.contains(&stat.filesystem_type()))
@@ -76,7 +77,8 @@ impl<W: Write> Packer<W> {
         }
     }
 
-    /// Returns the name under which the file is already in the archive, or records `name` as its first name.
+    /// Returns the name under which the file is already in the archive, or records `name` as its
+    /// first name.
     fn hard_link_target(&mut self, inode: &Inode, name: &Path) -> Option<PathBuf> {
         let metadata = inode.metadata();
         if metadata.nlink() < 2 {
@@ -88,8 +90,8 @@ impl<W: Write> Packer<W> {
         (first != name).then(|| first.clone())
     }
 
-    /// Appends an entry with exactly these names. The tar crate would strip a leading `./` and reject a leading `/`, but clients
-    /// replace these prefixes with the destination name.
+    /// Appends an entry with exactly these names. The tar crate would strip a leading `./` and
+    /// reject a leading `/`, but clients replace these prefixes with the destination name.
     fn append(
         &mut self,
         mut header: Header,
@@ -105,7 +107,8 @@ impl<W: Write> Packer<W> {
         self.archive.append(&header, data)
     }
 
-    /// Returns the header field for a name. A name that does not fit is first appended as an entry of type `long_type`.
+    /// Returns the header field for a name. A name that does not fit is first appended as an entry
+    /// of type `long_type`.
     fn name_field(&mut self, name: &Path, long_type: EntryType) -> io::Result<[u8; FIELD_SIZE]> {
         let name = name.as_os_str().as_bytes();
         if name.len() > FIELD_SIZE {

@@ -1,4 +1,5 @@
-//! Extracts the tar archive of `cp`. Paths are resolved by name, which is safe only in a [confined](super::confine) process.
+//! Extracts the tar archive of `cp`. Paths are resolved by name, which is safe only in a
+//! [confined](super::confine) process.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read};
@@ -11,7 +12,8 @@ use tar::{Archive, Entry, EntryType};
 use crate::runtime::user::{self, CurrentRoot, User};
 use crate::wire::UnpackOptions;
 
-/// Extracts an archive into `directory`. Fails with [`ErrorKind::ReadOnlyFilesystem`] if the directory is on a read-only mount.
+/// Extracts an archive into `directory`. Fails with [`ErrorKind::ReadOnlyFilesystem`] if the
+/// directory is on a read-only mount.
 pub fn unpack(
     mut input: impl Read,
     directory: &Path,
@@ -28,7 +30,8 @@ pub fn unpack(
     archive.set_preserve_permissions(true);
     archive.set_preserve_ownerships(keep_owners && owner.is_none());
 
-    // Apply directory metadata last, children first, because extracting a file changes the mtime of its directory.
+    // Apply directory metadata last, children first, because extracting a file changes the mtime of
+    // its directory.
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let entry = entry?;
@@ -92,8 +95,8 @@ fn check_destination(directory: &Path) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::ReadOnlyFilesystem, format!("{mount} is marked read-only")))
 }
 
-/// Deletes an existing file that the tar crate would not replace with an entry of type `kind`. A symlink to a directory is
-/// kept for a directory entry.
+/// Deletes an existing file that the tar crate would not replace with an entry of type `kind`. A
+/// symlink to a directory is kept for a directory entry.
 fn remove_conflicting(path: &Path, kind: EntryType, replace_types: bool) -> io::Result<()> {
     let Ok(existing) = fs::symlink_metadata(path) else { return Ok(()) };
 

@@ -1,5 +1,5 @@
-//! Minimal init process for `--init`. Runs as PID 1, forwards signals to the command, reaps orphans, and exits with the
-//! command's exit code.
+//! Minimal init process for `--init`. Runs as PID 1, forwards signals to the command, reaps
+//! orphans, and exits with the command's exit code.
 
 use std::fs::File;
 use std::io::Read;
@@ -19,9 +19,11 @@ use crate::wire::Failure;
 
 /// Command line that is visible in the container.
 const INIT_COMMAND_LINE: &[u8] = b"init";
-/// Offset added to the signal number to form the exit code of a killed process, following the shell convention.
+/// Offset added to the signal number to form the exit code of a killed process, following the shell
+/// convention.
 const SIGNAL_EXIT_OFFSET: i32 = 128;
-/// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is `arg_end`.
+/// Index of `arg_start` in `/proc/self/stat`, relative to the state field. The next field is
+/// `arg_end`.
 const ARG_START_FIELD: usize = 45;
 
 /// A pipe on which the command waits until init has released the resources of the setup.
@@ -31,15 +33,16 @@ pub struct Init {
 }
 
 impl Init {
-    /// Performs the steps that a custom seccomp profile may deny. Must be called before confinement.
+    /// Performs the steps that a custom seccomp profile may deny. Must be called before
+    /// confinement.
     pub fn prepare() -> Result<Self, Failure> {
         replace_arguments();
         let (read, write) = pipe()?;
         Ok(Self { read, write })
     }
 
-    /// Forks after confinement. Returns in the child, which then executes the command. The parent closes `descriptors`,
-    /// becomes init and never returns.
+    /// Forks after confinement. Returns in the child, which then executes the command. The parent
+    /// closes `descriptors`, becomes init and never returns.
     pub fn fork_command(self, descriptors: &[RawFd]) -> Result<(), Failure> {
         let all = SigSet::all();
         let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
@@ -48,7 +51,8 @@ impl Init {
         let forked = unsafe { nix::unistd::fork() };
         match forked.map_err(|error| failure(format!("fork: {}", error.desc())))? {
             ForkResult::Child => {
-                // Start a new session so that terminal signals reach only the command's process group.
+                // Start a new session so that terminal signals reach only the command's process
+                // group.
                 let _ = nix::unistd::setsid();
 
                 // The read ends when init has closed its write end.
@@ -69,8 +73,8 @@ impl Init {
     }
 }
 
-/// Releases the resources that exec would normally drop, because init never calls exec: the descriptors of the setup and,
-/// for non-root users, capabilities.
+/// Releases the resources that exec would normally drop, because init never calls exec: the
+/// descriptors of the setup and, for non-root users, capabilities.
 fn release_resources(descriptors: &[RawFd]) {
     for descriptor in descriptors {
         // SAFETY: init never returns, so the owners of the descriptors neither use nor drop them.
@@ -82,7 +86,8 @@ fn release_resources(descriptors: &[RawFd]) {
     let _ = nix::sys::prctl::set_dumpable(false);
 }
 
-/// Overwrites the command line, which contains host paths that must not be visible in the container.
+/// Overwrites the command line, which contains host paths that must not be visible in the
+/// container.
 fn replace_arguments() {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // Skip the parenthesized process name, which can contain arbitrary characters.
@@ -93,8 +98,8 @@ fn replace_arguments() {
         && start != 0
         && end > start + INIT_COMMAND_LINE.len()
     {
-        // SAFETY: the kernel reported this range as the process's argument area, which is writable and no longer read by
-        // any code in this process.
+        // SAFETY: the kernel reported this range as the process's argument area, which is writable
+        // and no longer read by any code in this process.
         let arguments = unsafe {
             slice::from_raw_parts_mut(with_exposed_provenance_mut::<u8>(start), end - start)
         };

@@ -1,7 +1,9 @@
-//! Classic BPF programs for seccomp, and a compact encoding of the system calls that a program always allows.
+//! Classic BPF programs for seccomp, and a compact encoding of the system calls that a program
+//! always allows.
 //!
-//! The kernel compiles a filter each time it is loaded, in time proportional to its length. libseccomp compares each
-//! system call separately, although most allowed system calls have consecutive numbers.
+//! The kernel compiles a filter each time it is loaded, in time proportional to its length.
+//! libseccomp compares each system call separately, although most allowed system calls have
+//! consecutive numbers.
 
 /// BPF instruction: opcode, jump offset if true, jump offset if false, and operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +61,8 @@ pub fn encode(program: &[Instruction]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the action for `data`, which is a prefix of `seccomp_data`. Returns `None` if the program reads beyond it.
+/// Returns the action for `data`, which is a prefix of `seccomp_data`. Returns `None` if the
+/// program reads beyond it.
 pub fn evaluate(program: &[Instruction], data: &[u32]) -> Option<u32> {
     let mut accumulator = 0;
     let mut next = 0;
@@ -81,8 +84,9 @@ pub fn evaluate(program: &[Instruction], data: &[u32]) -> Option<u32> {
     }
 }
 
-/// Returns instructions that allow the system calls that `program` allows regardless of their arguments, and fall through
-/// for all others. Returns `None` if the host's tables are unknown or a jump would be too long.
+/// Returns instructions that allow the system calls that `program` allows regardless of their
+/// arguments, and fall through for all others. Returns `None` if the host's tables are unknown or a
+/// jump would be too long.
 pub fn allowed_ranges(program: &[Instruction]) -> Option<Vec<Instruction>> {
     let mut result = Vec::new();
     for &(arch, first) in tables() {

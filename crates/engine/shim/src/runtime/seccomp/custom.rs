@@ -1,5 +1,6 @@
-//! Compiles user-supplied seccomp profiles in Docker's format. Unsupported features are rejected. System calls unknown
-//! to the installed libseccomp are skipped because profiles target multiple kernel versions.
+//! Compiles user-supplied seccomp profiles in Docker's format. Unsupported features are rejected.
+//! System calls unknown to the installed libseccomp are skipped because profiles target multiple
+//! kernel versions.
 
 use libseccomp::error::SeccompError;
 use libseccomp::{
@@ -145,7 +146,8 @@ fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, ProfileError>
     }
 }
 
-/// Returns the additional architectures from the profile's `architectures` list and the host's `archMap` entry.
+/// Returns the additional architectures from the profile's `architectures` list and the host's
+/// `archMap` entry.
 fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, ProfileError> {
     let mut all: Vec<ScmpArch> = Vec::new();
     for name in profile.architectures.iter().flatten() {

@@ -1,4 +1,5 @@
-//! Non-blocking connection to the shim socket. The client sends a single-line request and receives a sequence of frames.
+//! Non-blocking connection to the shim socket. The client sends a single-line request and receives
+//! a sequence of frames.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::{AsRawFd, RawFd};
@@ -83,8 +84,8 @@ impl Client {
         self.state == ClientState::Done && self.write_buffer.is_empty()
     }
 
-    /// Reads from the client and returns the request once a full line is available. Subsequent reads only detect a
-    /// detach or disconnect.
+    /// Reads from the client and returns the request once a full line is available. Subsequent
+    /// reads only detect a detach or disconnect.
     pub fn read_request(&mut self) -> Result<Option<Request>, Failure> {
         let mut buffer = [0; 4096];
         loop {
@@ -159,7 +160,8 @@ impl Client {
         }
     }
 
-    /// Sends a success response with `payload` and `descriptors`. The connection stays open for further frames.
+    /// Sends a success response with `payload` and `descriptors`. The connection stays open for
+    /// further frames.
     pub fn send_ok(&mut self, payload: &[u8], descriptors: &[RawFd]) {
         let response = encode_frame(FrameKind::Ok, payload);
         // This is the first frame, so the send can only fail if the client has disconnected.

@@ -51,7 +51,8 @@ impl RunningExec {
         Some(Self { pid, status_pipe: Some(status_pipe), streams, reader, has_terminal })
     }
 
-    /// Consumes the status pipe and returns whether the command started. Subsequent calls return `None`.
+    /// Consumes the status pipe and returns whether the command started. Subsequent calls return
+    /// `None`.
     fn take_start_result(&mut self) -> Option<Result<(), Failure>> {
         let mut text = String::new();
         let pipe = File::from(self.status_pipe.take()?);

@@ -1,5 +1,5 @@
-//! Lifecycle hooks. A hook belongs to the shim rather than to a client, so it continues while the daemon restarts, and the
-//! next daemon receives its outcome instead of running it again.
+//! Lifecycle hooks. A hook belongs to the shim rather than to a client, so it continues while the
+//! daemon restarts, and the next daemon receives its outcome instead of running it again.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

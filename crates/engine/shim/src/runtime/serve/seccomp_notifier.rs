@@ -1,12 +1,14 @@
 //! Emulates socket creation for 32-bit binaries using seccomp_unotify(2).
 //!
-//! `socketcall` passes the address family by pointer, which a seccomp filter cannot inspect, so the filter notifies the
-//! shim. The shim denies the same families as the filter and creates allowed sockets itself, in the caller's network
-//! namespace and with the caller's capabilities. The original call is never resumed, because another thread could change
-//! the address family after the check.
+//! `socketcall` passes the address family by pointer, which a seccomp filter cannot inspect, so the
+//! filter notifies the shim. The shim denies the same families as the filter and creates allowed
+//! sockets itself, in the caller's network namespace and with the caller's capabilities. The
+//! original call is never resumed, because another thread could change the address family after the
+//! check.
 //!
-//! Sockets are created one at a time in a child of the shim. If a container exceeds a rate limit, the child joins the
-//! container's cgroup so that the work is charged against the container's resource limits.
+//! Sockets are created one at a time in a child of the shim. If a container exceeds a rate limit,
+//! the child joins the container's cgroup so that the work is charged against the container's
+//! resource limits.
 
 use std::fs::{self, File};
 use std::io;
@@ -34,8 +36,8 @@ const MAX_LISTENERS: usize = 1024;
 /// Target of the `/proc/self/fd` link for a seccomp listener.
 const LISTENER_LINK: &str = "anon_inode:seccomp notify";
 
-/// Number of calls per second handled in the shim's cgroup. Joining the container's cgroup takes tens of milliseconds,
-/// so only callers above this rate incur the delay.
+/// Number of calls per second handled in the shim's cgroup. Joining the container's cgroup takes
+/// tens of milliseconds, so only callers above this rate incur the delay.
 const MAX_UNCHARGED_CALLS: u32 = 50;
 
 /// Handler for a container's seccomp user notifications.
@@ -93,8 +95,8 @@ impl SeccompNotifier {
         })
     }
 
-    /// Returns the descriptors to poll: the registration socket, followed by the listeners. Listeners are omitted while
-    /// a call is pending.
+    /// Returns the descriptors to poll: the registration socket, followed by the listeners.
+    /// Listeners are omitted while a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let listeners = self.listeners.iter().filter(|_| self.pending_call.is_none());
         let listeners = listeners.map(|listener| &listener.fd);
@@ -132,7 +134,8 @@ impl SeccompNotifier {
         }
     }
 
-    /// Handles the exit of a child. If the child failed, returns the error to the intercepted caller.
+    /// Handles the exit of a child. If the child failed, returns the error to the intercepted
+    /// caller.
     pub fn handle_child_exit(&mut self, process: Pid, status: &ExitStatus) {
         let Some(call) = self.pending_call.take_if(|call| call.handler_pid == process) else {
             return;
@@ -146,8 +149,8 @@ impl SeccompNotifier {
         fail_call(&call.listener, call.call_id, error);
     }
 
-    /// Removes closed listeners. Must not be called between [`Self::sources`] and [`Self::handle_event`], which rely on
-    /// stable indices.
+    /// Removes closed listeners. Must not be called between [`Self::sources`] and
+    /// [`Self::handle_event`], which rely on stable indices.
     pub fn cleanup(&mut self) {
         self.listeners.retain(|listener| !listener.closed);
         self.listeners.truncate(MAX_LISTENERS);
@@ -160,8 +163,8 @@ impl SeccompNotifier {
     }
 }
 
-/// Returns whether `fd` is a seccomp listener. A container process that obtains the socket can send arbitrary
-/// descriptors, and querying such a descriptor directly could block indefinitely.
+/// Returns whether `fd` is a seccomp listener. A container process that obtains the socket can send
+/// arbitrary descriptors, and querying such a descriptor directly could block indefinitely.
 fn is_listener(fd: &OwnedFd) -> bool {
     let target = fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     target.is_ok_and(|target| target.as_os_str() == LISTENER_LINK)
@@ -176,14 +179,16 @@ struct SocketArgs {
 
 /// Receives the next notification without blocking.
 fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
-    // Poll first: the ioctl blocks, and a duplicate of this descriptor may have consumed the notification.
+    // Poll first: the ioctl blocks, and a duplicate of this descriptor may have consumed the
+    // notification.
     let mut polled = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
     let _ = poll(&mut polled, PollTimeout::ZERO);
     if !polled[0].revents().is_some_and(|events| events.contains(PollFlags::POLLIN)) {
         return Ok(None);
     }
 
-    // SAFETY: the struct contains only integers, so all-zero is valid. The kernel requires it to be zeroed.
+    // SAFETY: the struct contains only integers, so all-zero is valid. The kernel requires it to be
+    // zeroed.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
     // SAFETY: this ioctl writes a `seccomp_notif`.
     let received =
@@ -257,7 +262,8 @@ fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<S
     Ok(SocketArgs { family, kind, protocol })
 }
 
-/// Creates the socket in the caller's namespaces and with its capabilities. Irreversibly modifies this process.
+/// Creates the socket in the caller's namespaces and with its capabilities. Irreversibly modifies
+/// this process.
 fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<OwnedFd> {
     let status = fs::read_to_string(format!("/proc/{}/status", call.pid));
     let status = status.map_err(|_| Errno::ESRCH)?;

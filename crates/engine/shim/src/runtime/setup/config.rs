@@ -47,7 +47,8 @@ impl<'a> OciConfig<'a> {
         self.run_stage("createContainer", Pid::this(), &[])
     }
 
-    /// Runs the `startContainer` hooks. Called in the container, with its environment as the default.
+    /// Runs the `startContainer` hooks. Called in the container, with its environment as the
+    /// default.
     pub fn run_start_hooks(&self, env: &[String]) -> Result<(), OperationError> {
         self.run_stage("startContainer", Pid::this(), env)
     }

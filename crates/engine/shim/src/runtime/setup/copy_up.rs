@@ -1,13 +1,15 @@
-//! Copies the image content at a mount target into an empty volume. Files, directories, links, FIFOs and devices are
-//! copied with their owners, modes and timestamps, but not their extended attributes.
+//! Copies the image content at a mount target into an empty volume. Files, directories, links,
+//! FIFOs and devices are copied with their owners, modes and timestamps, but not their extended
+//! attributes.
 //!
-//! Other containers may write to the volume concurrently, so the copy is staged in a sibling directory that containers
-//! cannot access, and its entries are moved into the volume when complete. Host directories used as volumes are
-//! populated directly, because their parent directory is not managed by the engine. All access uses directory
-//! descriptors, and symlinks are never followed.
+//! Other containers may write to the volume concurrently, so the copy is staged in a sibling
+//! directory that containers cannot access, and its entries are moved into the volume when
+//! complete. Host directories used as volumes are populated directly, because their parent
+//! directory is not managed by the engine. All access uses directory descriptors, and symlinks are
+//! never followed.
 //!
-//! A lock on the volume ensures that concurrently starting tasks populate it only once. An interrupted copy is
-//! restarted; a completed copy is moved in by the next container.
+//! A lock on the volume ensures that concurrently starting tasks populate it only once. An
+//! interrupted copy is restarted; a completed copy is moved in by the next container.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -60,7 +62,8 @@ impl From<OperationError> for CopyError {
     }
 }
 
-/// Copies `target` from `root` into `volume` if the volume is empty. Has no effect if `target` is not a directory in the image.
+/// Copies `target` from `root` into `volume` if the volume is empty. Has no effect if `target` is
+/// not a directory in the image.
 pub fn populate(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyError> {
     let flags = OpenFlags::O_RDONLY | OpenFlags::O_DIRECTORY | OpenFlags::O_CLOEXEC;
     let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
@@ -219,8 +222,9 @@ impl TreeCopy {
         copy_entry(from, to, path.file_name().unwrap_or_default())
     }
 
-    /// Creates a hard link if the file was already copied under another name, and returns whether it did. Copying each
-    /// link separately would allow a large file with many links to fill the disk.
+    /// Creates a hard link if the file was already copied under another name, and returns whether
+    /// it did. Copying each link separately would allow a large file with many links to fill the
+    /// disk.
     fn try_hard_link(
         &self,
         from: BorrowedFd<'_>,
@@ -273,8 +277,8 @@ fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, OperationError> {
         .context("failed to list directory")
 }
 
-/// Copies an entry that must not exist at the destination. Returns `true` for directories, which are created empty and
-/// remain root-owned until populated.
+/// Copies an entry that must not exist at the destination. Returns `true` for directories, which
+/// are created empty and remain root-owned until populated.
 fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
     let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
     let kind = SFlag::from_bits_truncate(meta.st_mode & SFlag::S_IFMT.bits());
@@ -285,10 +289,12 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Res
         }
         SFlag::S_IFREG => return copy_file(from, to, name, &meta).map(|()| false),
         SFlag::S_IFLNK => symlinkat(readlinkat(from, name)?.as_os_str(), to, name)?,
-        // Without cgroup device rules, an image could supply devices that the container is not allowed to create.
+        // Without cgroup device rules, an image could supply devices that the container is not
+        // allowed to create.
         SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::supports_device_limits() => return Ok(false),
         SFlag::S_IFIFO | SFlag::S_IFCHR | SFlag::S_IFBLK => {
-            // Set the mode at creation, because a later chmod could follow a symlink that replaced the node.
+            // Set the mode at creation, because a later chmod could follow a symlink that replaced
+            // the node.
             let old_umask = umask(Mode::empty());
             let result = mknodat(to, name, kind, mode(&meta), meta.st_rdev);
             umask(old_umask);
@@ -331,7 +337,8 @@ fn copy_dir_metadata(dir: &OwnedFd, stat: &FileStat, path: &Path) -> Result<(), 
         .map_err(|error| CopyError::at(path, error))
 }
 
-/// Copies the owner, mode and timestamps. The owner is set first because `chown` clears setuid bits.
+/// Copies the owner, mode and timestamps. The owner is set first because `chown` clears setuid
+/// bits.
 fn set_metadata(file: &impl AsFd, stat: &FileStat) -> nix::Result<()> {
     let (uid, gid) = owner(stat);
     fchown(file, uid, gid)?;

@@ -1,7 +1,7 @@
 //! Lifecycle of a container's first process, from fork to exec.
 //!
-//! The process builds and enters the container filesystem, then waits for the start request. Failures are written to the
-//! status pipe.
+//! The process builds and enters the container filesystem, then waits for the start request.
+//! Failures are written to the status pipe.
 
 use std::fs::File;
 use std::io::Read;
@@ -52,9 +52,9 @@ struct Command {
 }
 
 impl FirstProcess<'_> {
-    /// Sets up the container and executes its command. If there are hooks, notifies `parent` after mounting and waits
-    /// for them. Notifies it when the container is ready to start. Returns an exit code only if the parent or the shim has
-    /// failed.
+    /// Sets up the container and executes its command. If there are hooks, notifies `parent` after
+    /// mounting and waits for them. Notifies it when the container is ready to start. Returns an
+    /// exit code only if the parent or the shim has failed.
     pub fn run(&self, stdio: ChildStdio, sources: Sources<'_>, parent: &Channel) -> i32 {
         let filesystem = self.or_exit(self.mount(stdio, sources));
 
@@ -72,8 +72,9 @@ impl FirstProcess<'_> {
             return 1;
         }
 
-        // Loading the seccomp filter takes a millisecond, so it overlaps with the start request. That is not possible if
-        // start hooks have to run first, or if a custom profile may deny the wait.
+        // Loading the seccomp filter takes a millisecond, so it overlaps with the start request.
+        // That is not possible if start hooks have to run first, or if a custom profile may deny
+        // the wait.
         let can_confine_early =
             self.plan.hooks.is_empty() && !matches!(self.plan.seccomp, SeccompFilter::Custom(_));
         let confined = can_confine_early.then(|| self.confine(&env));
@@ -109,7 +110,8 @@ impl FirstProcess<'_> {
         Ok(filesystem)
     }
 
-    /// Enters the filesystem and applies the process settings. Afterwards the host's files are unreachable.
+    /// Enters the filesystem and applies the process settings. Afterwards the host's files are
+    /// unreachable.
     fn enter(&self, filesystem: Filesystem<'_>, parent: &Channel) -> Result<(), Failure> {
         let caps = capabilities::to_mask(&profile::available_capabilities());
         let workdir = filesystem.create_workdir()?;
@@ -140,7 +142,8 @@ impl FirstProcess<'_> {
         capabilities::set(caps).map_err(|_| failure("failed to restore effective capabilities"))
     }
 
-    /// Returns the descriptors, other than the standard streams, that are needed after entering the filesystem.
+    /// Returns the descriptors, other than the standard streams, that are needed after entering the
+    /// filesystem.
     fn descriptors(&self, parent: &Channel) -> Vec<RawFd> {
         let mut descriptors = vec![self.start_pipe.as_raw_fd(), parent.as_raw_fd()];
         descriptors.extend(self.confinement.notifier_socket);
@@ -149,7 +152,8 @@ impl FirstProcess<'_> {
         descriptors
     }
 
-    /// Connects the standard streams to a new terminal, or stdin to the container's `/dev/null` if stdin is not kept open.
+    /// Connects the standard streams to a new terminal, or stdin to the container's `/dev/null` if
+    /// stdin is not kept open.
     fn open_streams(&self) -> Result<(), Failure> {
         if let Some(size) = self.plan.terminal {
             terminal::allocate(size, self.plan.to_host_id(IdKind::User, self.user.uid))?;

@@ -1,6 +1,7 @@
 //! Forks a process into a container's PID namespace and cgroup.
 //!
-//! The child runs none of the caller's code until it is in the cgroup, with its limits and device rules applied.
+//! The child runs none of the caller's code until it is in the cgroup, with its limits and device
+//! rules applied.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -22,7 +23,8 @@ use crate::wire::Failure;
 
 /// The first file descriptor after standard error.
 const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
-/// Flag of clone3(2) that creates the child in a cgroup. The constant in `libc` has a type that is too small.
+/// Flag of clone3(2) that creates the child in a cgroup. The constant in `libc` has a type that is
+/// too small.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
 
 /// Error from forking the child or from waiting for the other process.
@@ -93,13 +95,15 @@ struct CloneArgs {
     cgroup: u64,
 }
 
-/// Forks a process that runs `body` and exits with its result. The calling process must be single-threaded.
+/// Forks a process that runs `body` and exits with its result. The calling process must be
+/// single-threaded.
 pub fn spawn(
     plan: &Plan,
     cgroup: &Cgroup,
     body: impl FnOnce(Channel) -> i32,
 ) -> Result<Child, LaunchError> {
-    // Other processes in a shared PID namespace must not reach the host through the child's entries in /proc.
+    // Other processes in a shared PID namespace must not reach the host through the child's entries
+    // in /proc.
     nix::sys::prctl::set_dumpable(false).context("prctl")?;
 
     let forked = match fork_in_cgroup(plan, cgroup) {
@@ -125,7 +129,8 @@ fn fork_in_cgroup(plan: &Plan, cgroup: &Cgroup) -> Option<Forked> {
     fork(plan, cgroup, Some(directory)).ok()
 }
 
-/// Forks a child that is created in the cgroup v2 `directory`, or otherwise moves itself into `cgroup`.
+/// Forks a child that is created in the cgroup v2 `directory`, or otherwise moves itself into
+/// `cgroup`.
 fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked, LaunchError> {
     let (parent_end, child_end) = UnixStream::pair().context("failed to create socket pair")?;
     let namespace = ChildPidNamespace::set(&plan.pid)?;
@@ -189,8 +194,9 @@ fn clone_into(directory: &File) -> nix::Result<ForkResult> {
         ..CloneArgs::default()
     };
 
-    // SAFETY: the kernel only reads `args`. Without a stack, the child continues on a copy of this one. This process has
-    // one thread, so no lock of the C library is held, and its fork handlers are not needed.
+    // SAFETY: the kernel only reads `args`. Without a stack, the child continues on a copy of this
+    // one. This process has one thread, so no lock of the C library is held, and its fork handlers
+    // are not needed.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of::<CloneArgs>()) };
     Ok(match i32::try_from(Errno::result(pid)?).map_err(|_| Errno::ERANGE)? {
         0 => ForkResult::Child,
@@ -200,9 +206,10 @@ fn clone_into(directory: &File) -> nix::Result<ForkResult> {
 
 /// Closes all file descriptors except the standard streams and `keep`.
 ///
-/// Close-on-exec is not sufficient for host directories: the kernel resolves the working directory, the command and its
-/// interpreter before `execve` closes them, and an image can point those paths at `/proc/self/fd`. The caller must be a
-/// child of [`spawn`], which exits without dropping the owners of the closed descriptors.
+/// Close-on-exec is not sufficient for host directories: the kernel resolves the working directory,
+/// the command and its interpreter before `execve` closes them, and an image can point those paths
+/// at `/proc/self/fd`. The caller must be a child of [`spawn`], which exits without dropping the
+/// owners of the closed descriptors.
 pub fn close_descriptors_except(keep: &[RawFd]) {
     let mut keep = keep.to_vec();
     keep.sort_unstable();

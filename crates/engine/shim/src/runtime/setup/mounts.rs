@@ -1,9 +1,11 @@
-//! Builds a container's filesystem in its own mount namespace, and sets it as the root of the calling process.
+//! Builds a container's filesystem in its own mount namespace, and sets it as the root of the
+//! calling process.
 //!
-//! This is the only code that mounts anything in a container, for both its main process and `cp` in a stopped container.
-//! The image and the volumes are untrusted, and other containers can change shared volumes concurrently. Every target is
-//! therefore resolved beneath the root to a file descriptor, the location of that descriptor is checked, and the mount
-//! is attached to the descriptor. No path in the container is passed to the kernel while the host's filesystem is
+//! This is the only code that mounts anything in a container, for both its main process and `cp` in
+//! a stopped container. The image and the volumes are untrusted, and other containers can change
+//! shared volumes concurrently. Every target is therefore resolved beneath the root to a file
+//! descriptor, the location of that descriptor is checked, and the mount is attached to the
+//! descriptor. No path in the container is passed to the kernel while the host's filesystem is
 //! reachable.
 //!
 //! - [`system`]: procfs, sysfs, cgroups, and the masked and read-only paths.
@@ -37,13 +39,15 @@ use crate::plan::Plan;
 pub struct Filesystem<'a> {
     plan: &'a Plan,
     root: Root,
-    /// The tmpfs that holds the cgroup v1 hierarchies. It remains writable until all mount points exist.
+    /// The tmpfs that holds the cgroup v1 hierarchies. It remains writable until all mount points
+    /// exist.
     cgroup_tmpfs: Option<OwnedFd>,
 }
 
 impl<'a> Filesystem<'a> {
-    /// Mounts `/proc`, `/dev` and `/sys` in the root filesystem at `root`. The calling process must be in the container's
-    /// namespaces, because the kernel binds these filesystems to the namespaces of the process that mounts them.
+    /// Mounts `/proc`, `/dev` and `/sys` in the root filesystem at `root`. The calling process must
+    /// be in the container's namespaces, because the kernel binds these filesystems to the
+    /// namespaces of the process that mounts them.
     pub fn new(plan: &'a Plan, root: &Path) -> Result<Self, MountError> {
         let root = Root::open(root).context("failed to open root filesystem")?;
         paths::check_image(&root)?;
@@ -65,7 +69,8 @@ impl<'a> Filesystem<'a> {
 
     /// Creates the mounts that the plan requests.
     pub fn mount_all(&self, sources: Sources<'_>) -> Result<(), MountError> {
-        // A recursive bind mount of a host directory above the root must not copy the root, because its /proc is not masked yet.
+        // A recursive bind mount of a host directory above the root must not copy the root, because
+        // its /proc is not masked yet.
         self.set_propagation(MsFlags::MS_UNBINDABLE)?;
         requested::mount_all(self.plan, &self.root, sources)?;
         Ok(self.set_propagation(MsFlags::MS_PRIVATE)?)
@@ -96,7 +101,8 @@ impl<'a> Filesystem<'a> {
         path.map_err(|_| MountError::WorkdirNotUtf8(workdir.clone()))
     }
 
-    /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's root.
+    /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's
+    /// root.
     pub fn enter(self) -> Result<(), MountError> {
         if !self.plan.system_paths {
             system::restrict_cgroups(self.cgroup_tmpfs.as_ref())?;
@@ -106,8 +112,8 @@ impl<'a> Filesystem<'a> {
             set_read_only(&self.root).context("failed to remount root filesystem read-only")?;
         }
 
-        // With both arguments set to ".", pivot_root(2) stacks the old root on top of the new one, so the image needs no
-        // directory for the old root.
+        // With both arguments set to ".", pivot_root(2) stacks the old root on top of the new one,
+        // so the image needs no directory for the old root.
         nix::unistd::fchdir(&self.root)
             .and_then(|()| nix::unistd::pivot_root(".", "."))
             .and_then(|()| umount2(".", MntFlags::MNT_DETACH))

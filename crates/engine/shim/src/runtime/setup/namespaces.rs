@@ -1,4 +1,5 @@
-//! Creates or joins the namespaces of a container. The user namespace is entered last, by `shim::user_namespace`.
+//! Creates or joins the namespaces of a container. The user namespace is entered last, by
+//! `shim::user_namespace`.
 
 use std::fs::File;
 
@@ -31,7 +32,8 @@ impl ChildPidNamespace {
     }
 }
 
-/// Returns the namespaces other than the PID namespace, with their names in the OCI runtime specification.
+/// Returns the namespaces other than the PID namespace, with their names in the OCI runtime
+/// specification.
 pub fn list(plan: &Plan) -> [(&'static str, CloneFlags, Sharing); 5] {
     [
         ("uts", CloneFlags::CLONE_NEWUTS, plan.uts.clone()),
@@ -51,8 +53,8 @@ pub fn network(plan: &Plan) -> Sharing {
     }
 }
 
-/// Moves this process into the namespaces returned by [`list`]. It must already be in the container's cgroup, which
-/// becomes the root of a new cgroup namespace.
+/// Moves this process into the namespaces returned by [`list`]. It must already be in the
+/// container's cgroup, which becomes the root of a new cgroup namespace.
 pub fn enter(plan: &Plan) -> Result<(), OperationError> {
     for (name, flag, sharing) in list(plan) {
         unshare_or_join(name, flag, &sharing)?;

@@ -28,8 +28,8 @@ pub enum RootfsError {
     Operation(#[from] OperationError),
 }
 
-/// Mounts the layers and the writable directory at `run_dir/rootfs`. The overlay is `volatile` because data outside volumes
-/// need not survive a node crash.
+/// Mounts the layers and the writable directory at `run_dir/rootfs`. The overlay is `volatile`
+/// because data outside volumes need not survive a node crash.
 pub fn mount(
     plan: &Plan,
     run_dir: &Path,
@@ -49,9 +49,11 @@ pub fn mount(
         return Ok(target);
     }
 
-    // A volatile overlay leaves this marker directory behind and cannot be remounted while it exists.
+    // A volatile overlay leaves this marker directory behind and cannot be remounted while it
+    // exists.
     let _ = fs::remove_dir_all(work.join("work/incompat"));
-    // The upper directory becomes the container's root, so it must have the mode and owner of the image's root.
+    // The upper directory becomes the container's root, so it must have the mode and owner of the
+    // image's root.
     copy_root_metadata(plan, &upper);
 
     let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
@@ -72,7 +74,8 @@ pub fn mount(
     Ok(target)
 }
 
-/// Mounts the images of image mounts on their sources. An overlay without an upper directory is read-only.
+/// Mounts the images of image mounts on their sources. An overlay without an upper directory is
+/// read-only.
 fn mount_images(plan: &Plan, run_dir: &Path) -> Result<(), RootfsError> {
     for mount in &plan.mounts {
         let (PlanMount::Bind { source, .. }, Some(image)) = (mount, mount.image()) else {
@@ -112,8 +115,8 @@ fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io
     Ok(result?)
 }
 
-/// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are relative to the parent, if
-/// any, because the length of the mount options is limited.
+/// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are
+/// relative to the parent, if any, because the length of the mount options is limited.
 fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
     let ancestor = layers[0].ancestors().skip(1).find(|dir| {
         !dir.as_os_str().is_empty() && layers.iter().all(|layer| layer.starts_with(dir))
@@ -172,7 +175,8 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
     }
 }
 
-/// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount is `nodev`.
+/// Bind-mounts the writable directory of an image that has no layers. Like the overlay, the mount
+/// is `nodev`.
 fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), OperationError> {
     let flags = libc::MOUNT_ATTR_NODEV;
     DetachedMount::open(source, false, Attributes { flags, private: true, ..Attributes::default() })

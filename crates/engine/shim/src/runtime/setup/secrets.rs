@@ -1,5 +1,5 @@
-//! Secrets and configs, which are read from the shim's stdin and stored on a read-only tmpfs in the shim's mount
-//! namespace. They are never written to disk and are discarded with the container.
+//! Secrets and configs, which are read from the shim's stdin and stored on a read-only tmpfs in the
+//! shim's mount namespace. They are never written to disk and are discarded with the container.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{BufRead, Write};
@@ -18,7 +18,8 @@ const MAX_FILE_SIZE: usize = 16 << 20;
 
 /// Mount point of the tmpfs, relative to the run directory.
 const DIR: &str = "files";
-/// File on the tmpfs that holds the secret variables for later commands. It is not mounted in the container.
+/// File on the tmpfs that holds the secret variables for later commands. It is not mounted in the
+/// container.
 const ENV_FILE: &str = "env";
 
 /// Error from receiving or storing secrets. It never contains a secret value.
@@ -53,7 +54,8 @@ pub fn read_env(mut input: impl BufRead) -> Result<SecretEnv, SecretError> {
     Ok(SecretEnv(Zeroizing::new(env)))
 }
 
-/// Returns the variables that [`mount`] has stored. The caller must be in the shim's mount namespace and run directory.
+/// Returns the variables that [`mount`] has stored. The caller must be in the shim's mount
+/// namespace and run directory.
 pub fn stored_env() -> Result<SecretEnv, SecretError> {
     match fs::read(Path::new(DIR).join(ENV_FILE)).map(Zeroizing::new) {
         Ok(data) => read_env(data.as_slice()),
@@ -62,8 +64,9 @@ pub fn stored_env() -> Result<SecretEnv, SecretError> {
     }
 }
 
-/// Reads secrets and configs until EOF. The engine closes the pipe only after the container's other resources, such as
-/// its network, are ready. The tmpfs is only mounted if there is at least one file or variable.
+/// Reads secrets and configs until EOF. The engine closes the pipe only after the container's other
+/// resources, such as its network, are ready. The tmpfs is only mounted if there is at least one
+/// file or variable.
 pub fn mount(
     plan: &Plan,
     run_dir: &Path,

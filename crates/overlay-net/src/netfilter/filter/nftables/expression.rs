@@ -45,7 +45,8 @@ pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
 
     let mut conditions = Vec::new();
     let mut verdict = None;
-    // The value in the first register, if it is a known field. Other registers hold parts of concatenations.
+    // The value in the first register, if it is a known field. Other registers hold parts of
+    // concatenations.
     let mut loaded: Option<Operand> = None;
 
     for (name, data) in expressions(rule) {

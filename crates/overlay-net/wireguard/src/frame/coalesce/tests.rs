@@ -170,8 +170,9 @@ proptest! {
     }
 }
 
-/// The short final segment of a superframe can arrive alone if the earlier segments were lost or in another batch.
-/// Merging it with the following segment would make the kernel compute incorrect sequence numbers.
+/// The short final segment of a superframe can arrive alone if the earlier segments were lost or in
+/// another batch. Merging it with the following segment would make the kernel compute incorrect
+/// sequence numbers.
 #[test]
 fn short_segment_terminates_superframe() {
     let payload: Vec<u8> = (0..2 * 1000 + 300).map(|n| (n / 10) as u8).collect();

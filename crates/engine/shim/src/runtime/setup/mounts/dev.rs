@@ -1,6 +1,6 @@
-//! Creates a container's `/dev`: a tmpfs with device nodes and symlinks, and the mounts for terminals, shared memory and
-//! message queues. This runs before the requested mounts, so neither the image nor a volume can affect the contents of
-//! `/dev`.
+//! Creates a container's `/dev`: a tmpfs with device nodes and symlinks, and the mounts for
+//! terminals, shared memory and message queues. This runs before the requested mounts, so neither
+//! the image nor a volume can affect the contents of `/dev`.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -87,8 +87,8 @@ pub fn bind_console() -> io::Result<()> {
         .attach(console.as_fd())
 }
 
-/// Creates the device nodes. If several devices have the same path, the first one is used, so requested devices override
-/// the defaults.
+/// Creates the device nodes. If several devices have the same path, the first one is used, so
+/// requested devices override the defaults.
 fn create_nodes(plan: &Plan, root: &Root) -> Result<(), OperationError> {
     let requested: Vec<Device> = match &plan.devices {
         Devices::All(files) => {
@@ -125,7 +125,8 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
     match mknodat(&directory, name, kind, Mode::empty(), makedev(node.major, node.minor)) {
         Ok(()) => {}
         Err(Errno::EXIST) => return Ok(()),
-        // A daemon that runs in a user namespace cannot create device nodes, but can bind-mount existing ones.
+        // A daemon that runs in a user namespace cannot create device nodes, but can bind-mount
+        // existing ones.
         Err(Errno::PERM) => {
             let file = paths::create(root, &target, false).map_err(io::Error::other)?;
             return bind_on_fd(&file, source, false, 0);

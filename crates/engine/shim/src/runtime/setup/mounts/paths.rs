@@ -42,8 +42,8 @@ const MAX_SYMLINKS: usize = 40;
 #[error("{}", describe(.0))]
 pub struct CreateError(#[from] pathrs::error::Error);
 
-/// Rejects a mount target that would replace the root, `/dev`, a default device, or a part of `/proc` that the shim or the
-/// confinement relies on. `path` must contain no symlinks.
+/// Rejects a mount target that would replace the root, `/dev`, a default device, or a part of
+/// `/proc` that the shim or the confinement relies on. `path` must contain no symlinks.
 pub fn check_target(path: &Path) -> Result<(), MountError> {
     if path == Path::new("/") {
         return Err(MountError::TargetIsRoot);
@@ -111,7 +111,8 @@ pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
     open_no_symlinks(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
 }
 
-/// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for it.
+/// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for
+/// it.
 pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, CreateError> {
     if let Some(fd) = create_in_parent(root, path, is_directory) {
         return Ok(fd);
@@ -129,8 +130,8 @@ pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, C
     Ok(root.resolve(path)?.into())
 }
 
-/// The common case of [`create`], in which the parent exists and its path contains no symlinks. It takes 4 system calls,
-/// whereas pathrs takes about 60 to reopen a directory through procfs.
+/// The common case of [`create`], in which the parent exists and its path contains no symlinks. It
+/// takes 4 system calls, whereas pathrs takes about 60 to reopen a directory through procfs.
 fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<OwnedFd> {
     let parent = open_literal(root, path.parent()?).ok()?;
     let name = Path::new(path.file_name()?);
@@ -144,8 +145,9 @@ fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<Owne
     created.and_then(|()| open_literal(&parent, name)).ok()
 }
 
-/// Resolves the symlinks in a path within the container. Dangling symlinks are followed too, because many images have one at
-/// `/etc/resolv.conf`. Missing trailing components are kept. Magic links in `/proc` are not followed.
+/// Resolves the symlinks in a path within the container. Dangling symlinks are followed too,
+/// because many images have one at `/etc/resolv.conf`. Missing trailing components are kept. Magic
+/// links in `/proc` are not followed.
 pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, MountError> {
     // In the common case, the existing part of the path contains no symlink.
     let mut path = clean_path(path);

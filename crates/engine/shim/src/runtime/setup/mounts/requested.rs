@@ -1,9 +1,9 @@
-//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts, secrets, configs, and the
-//! generated files in `/etc`.
+//! Creates the mounts that a container's plan requests: bind mounts, volumes, tmpfs mounts,
+//! secrets, configs, and the generated files in `/etc`.
 //!
-//! Symlinks in a target are followed within the container, including symlinks in earlier mounts. [`paths::check_target`]
-//! is applied to the file descriptor that the mount is attached to. A nested target is resolved relative to its parent
-//! mount.
+//! Symlinks in a target are followed within the container, including symlinks in earlier mounts.
+//! [`paths::check_target`] is applied to the file descriptor that the mount is attached to. A
+//! nested target is resolved relative to its parent mount.
 
 use std::fs;
 use std::io;
@@ -86,10 +86,12 @@ struct AttachedMounts {
 }
 
 impl AttachedMounts {
-    /// Replaces the parent mount's requested path in `target` with its resolved path. Targets must be passed in sorted order.
+    /// Replaces the parent mount's requested path in `target` with its resolved path. Targets must
+    /// be passed in sorted order.
     ///
-    /// Mounting the parent can cover a symlink in the parent's target path. Resolving that path again would let an image
-    /// move masks and read-only mounts away from the files that they protect.
+    /// Mounting the parent can cover a symlink in the parent's target path. Resolving that path
+    /// again would let an image move masks and read-only mounts away from the files that they
+    /// protect.
     fn rebase(&mut self, target: &Path) -> PathBuf {
         while let Some(parent) = self.parents.last() {
             if let Ok(relative) = target.strip_prefix(&parent.requested) {
@@ -280,7 +282,8 @@ impl Mount {
         }
     }
 
-    /// Opens the mount point, creating it if necessary. Returns `None` if the target of a mask does not exist.
+    /// Opens the mount point, creating it if necessary. Returns `None` if the target of a mask does
+    /// not exist.
     fn open_target(
         &self,
         root: &Root,
@@ -302,8 +305,8 @@ impl Mount {
         Ok(Some(mount_point))
     }
 
-    /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount, from where it would propagate to
-    /// the host.
+    /// Checks the resolved target. A symlink must not redirect a mount into a shared bind mount,
+    /// from where it would propagate to the host.
     fn check(&self, resolved: &Path, shared: &[Location]) -> Result<(), MountError> {
         let may_use_reserved_target = self.binds_host_devices && resolved == self.target;
         if !may_use_reserved_target {
@@ -320,8 +323,8 @@ impl Mount {
     }
 }
 
-/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Such a mount may use a
-/// reserved target because only an admin can request it.
+/// Returns whether this is a bind mount such as `/dev:/dev` or `/dev/urandom:/dev/random`. Such a
+/// mount may use a reserved target because only an admin can request it.
 fn binds_host_devices(mount: &PlanMount) -> bool {
     let PlanMount::Bind { source, target, .. } = mount else { return false };
     let dev = Path::new("/dev");

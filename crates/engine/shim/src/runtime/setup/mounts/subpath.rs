@@ -1,5 +1,6 @@
-//! Resolves the subpath of a volume or an image. Their content is untrusted and may change concurrently, so the kernel confines
-//! the lookup, and the resulting file descriptor is mounted instead of a path.
+//! Resolves the subpath of a volume or an image. Their content is untrusted and may change
+//! concurrently, so the kernel confines the lookup, and the resulting file descriptor is mounted
+//! instead of a path.
 
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};

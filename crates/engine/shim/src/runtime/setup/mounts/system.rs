@@ -1,4 +1,5 @@
-//! Mounts the kernel's filesystems in a container, and masks the parts that containers must not read or write.
+//! Mounts the kernel's filesystems in a container, and masks the parts that containers must not
+//! read or write.
 //!
 //! The fixed paths here are resolved without following symlinks.
 
@@ -49,7 +50,8 @@ pub fn mount_named(
     Ok(mount(Some(source), &descriptor_path(target), Some(kind), flags, options)?)
 }
 
-/// Mounts a new filesystem of type `kind` on the directory `target`, which is created if it is missing.
+/// Mounts a new filesystem of type `kind` on the directory `target`, which is created if it is
+/// missing.
 pub fn mount_at_path(
     root: &Root,
     target: &str,
@@ -62,7 +64,8 @@ pub fn mount_at_path(
         .with_context(|| format!("cannot mount {kind} on {target}"))
 }
 
-/// Bind-mounts the host directory `source` on the directory `target`, which is created if it is missing.
+/// Bind-mounts the host directory `source` on the directory `target`, which is created if it is
+/// missing.
 pub fn bind_at_path(
     root: &Root,
     source: &Path,
@@ -90,8 +93,8 @@ pub fn mount_proc(root: &Root) -> Result<(), OperationError> {
     mount_at_path(root, "/proc", "proc", NOSUID_NODEV_NOEXEC, "")
 }
 
-/// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1, returns the tmpfs that holds
-/// the hierarchies.
+/// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1,
+/// returns the tmpfs that holds the hierarchies.
 pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationError> {
     mount_at_path(root, "/sys", "sysfs", system_flags(!plan.system_paths), "")?;
 
@@ -99,7 +102,8 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationE
     let cgroups = Path::new(CGROUP_ROOT);
     if cgroup::is_unified() {
         if plan.cgroup_namespace == Sharing::Host {
-            // A new mount in the host's cgroup namespace would reset the host's mount options, such as nsdelegate.
+            // A new mount in the host's cgroup namespace would reset the host's mount options, such
+            // as nsdelegate.
             bind_at_path(root, cgroups, cgroups, read_only)?;
         } else {
             mount_at_path(root, CGROUP_ROOT, "cgroup2", system_flags(read_only), "")?;
@@ -108,7 +112,8 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationE
     }
 
     mount_at_path(root, CGROUP_ROOT, "tmpfs", NOSUID_NODEV_NOEXEC, "mode=755")?;
-    // A nested container engine requires all hierarchies. Symlinks such as `cpu` -> `cpu,cpuacct` become separate mounts.
+    // A nested container engine requires all hierarchies. Symlinks such as `cpu` -> `cpu,cpuacct`
+    // become separate mounts.
     for entry in std::fs::read_dir(cgroups).into_iter().flatten().flatten() {
         let source = entry.path().join(plan.cgroup.trim_start_matches('/'));
         if source.is_dir() {
@@ -139,8 +144,8 @@ pub fn restrict_cgroups(cgroup_tmpfs: Option<&OwnedFd>) -> Result<(), OperationE
     Ok(())
 }
 
-/// Applies the read-only and masked paths. Skips missing paths, and default paths that a mount has replaced with a
-/// symlink, because they expose no data.
+/// Applies the read-only and masked paths. Skips missing paths, and default paths that a mount has
+/// replaced with a symlink, because they expose no data.
 pub fn restrict_paths(plan: &Plan, root: &Root) -> Result<(), MountError> {
     let restricted = plan.restricted_paths.with_defaults(plan.system_paths);
     for path in restricted.read_only.iter().flatten() {
@@ -169,7 +174,8 @@ fn restrict_path(
     Ok(result.with_context(|| format!("failed to restrict access to {path}"))?)
 }
 
-/// Makes a path read-only. The bind mount inherits the other flags of the mount that contains the path.
+/// Makes a path read-only. The bind mount inherits the other flags of the mount that contains the
+/// path.
 fn bind_read_only(target: &OwnedFd) -> io::Result<()> {
     bind_on_fd(target, &descriptor_path(target), true, libc::MOUNT_ATTR_RDONLY)
 }
