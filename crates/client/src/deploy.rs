@@ -77,14 +77,14 @@ impl<'a> Pipeline<'a> {
             built_indexes = builds.run(self.frontend, stack, &existing).await?;
         }
 
-        let mut not_built = Vec::new();
+        let mut prebuilt = Vec::new();
         for (index, service) in stack.services.iter_mut().enumerate() {
             if !built_indexes.contains(&index) {
-                not_built.push(service.spec.get_or_insert_default());
+                prebuilt.push(service.spec.get_or_insert_default());
             }
         }
         let mut unpinned =
-            pin::pin_images(self.client, self.frontend, not_built, &existing, self.resolve_image)
+            pin::pin_images(self.client, self.frontend, prebuilt, &existing, self.resolve_image)
                 .await?;
         unpinned.extend(self.pin_mounts(stack, &built_names, &existing).await?);
 

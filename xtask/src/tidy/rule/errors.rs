@@ -4,6 +4,8 @@
 use crate::tidy::source::Source;
 use crate::tidy::violation::Violation;
 
+const PROPER_NOUNS: [&str; 2] = ["Docker", "Raft"];
+
 pub fn check(source: &Source) -> Vec<Violation> {
     let mut violations = Vec::new();
     for error in &source.outline.errors {
@@ -25,11 +27,18 @@ pub fn check(source: &Source) -> Vec<Violation> {
     violations
 }
 
-/// Returns whether the first word is capitalized. Acronyms are exempt.
+/// Returns whether the first word is capitalized only because it starts the message. Acronyms and
+/// names such as `AppArmor` are exempt.
 fn is_capitalized(text: &str) -> bool {
-    let mut letters = text.chars();
-    let first = letters.next().is_some_and(char::is_uppercase);
-    first && letters.next().is_some_and(char::is_lowercase)
+    let word = text.split(' ').next().unwrap_or_default();
+    let mut letters = word.chars();
+    let starts_uppercase = letters.next().is_some_and(char::is_uppercase);
+    let rest = letters.as_str();
+
+    starts_uppercase
+        && rest.starts_with(char::is_lowercase)
+        && !rest.contains(char::is_uppercase)
+        && !PROPER_NOUNS.contains(&word)
 }
 
 #[cfg(test)]

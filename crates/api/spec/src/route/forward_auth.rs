@@ -100,7 +100,7 @@ impl<'u> Address<'u> {
     }
 }
 
-/// How a name refers to a service, in order of precedence. A short name is an alias, or the name
+/// The kinds of names for a service, in order of precedence. A short name is an alias, or the name
 /// without the stack's prefix.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {

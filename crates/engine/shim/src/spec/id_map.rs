@@ -14,7 +14,7 @@ pub enum IdKind {
 #[error("ID {id} of {subject} is not mapped in a private user namespace")]
 pub struct UnmappedId {
     id: u32,
-    /// What has the ID, such as `a file in the image`.
+    /// The owner of the ID, such as `a file in the image`.
     subject: String,
 }
 

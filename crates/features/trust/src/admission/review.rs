@@ -40,7 +40,7 @@ pub(crate) struct Review {
     state: Mutex<State>,
 }
 
-/// What one run of the transaction receives and finds out.
+/// The inputs and findings of one run of the transaction.
 #[derive(Default)]
 struct State {
     /// Evidence that has been collected for this request.

@@ -18,7 +18,7 @@ use super::usage::may_roll_back;
 /// The limits of a stack.
 const LIMITS: Cost = Cost { routes: 200, bytes: 2 << 20, patterns: 200 };
 
-/// What a set of routes costs each proxy.
+/// The cost of a set of routes for each proxy.
 #[derive(Clone, Copy, Default)]
 struct Cost {
     /// Number of routes. Each host may cause a certificate order.

@@ -102,7 +102,7 @@ pub async fn roll_back(
     Ok(RollbackStackResponse { result: Some(result) })
 }
 
-/// What a change means for a stack that follows a repository.
+/// The effect of a change on a stack that follows a repository.
 #[derive(Clone, Copy)]
 enum Effect<'a> {
     /// The change completes this sync.

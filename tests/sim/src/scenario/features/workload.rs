@@ -51,7 +51,7 @@ const SHORT_PERIOD: Duration = Duration::from_secs(5);
 /// Period of snapshots and garbage collections, and the outage after which a manager is replaced.
 const LONG_PERIOD: Duration = Duration::from_secs(10);
 
-/// What [`start_work`] has set in motion.
+/// The operations that [`start_work`] has started.
 pub struct StartedWork {
     pub new_root_digest: String,
     pub removed_registry_id: String,

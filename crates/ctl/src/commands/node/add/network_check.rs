@@ -140,7 +140,7 @@ fn evaluate(
     connectivity
 }
 
-/// What a path between two nodes carries, from worst to best.
+/// The traffic that a path between two nodes carries, from worst to best.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RoundTrip {
     Lost,
