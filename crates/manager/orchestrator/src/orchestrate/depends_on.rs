@@ -1,7 +1,6 @@
 //! Service dependencies. Tasks wait for the dependency conditions on initial start and before an update replaces
 //! existing tasks. Restarts do not wait. The wait for a dependency that only orders startup is bounded (ADR 62).
 
-use swarm_api::object::Stored;
 use swarm_api::service_spec::Mode;
 use swarm_api::time::{nanos, to_nanos};
 use swarm_api::{Dependency, DependencyCondition, RunState, Service, Task, TaskState, defaults};
