@@ -16,10 +16,10 @@ enum PathError {
     NotDirectory(PathBuf),
     #[error("{} is not an executable file", .0.display())]
     NotExecutable(PathBuf),
-    #[error("{}: {source}", path.display())]
-    Inspect { path: PathBuf, source: io::Error },
-    #[error("failed to read {}: {source}", path.display())]
-    Read { path: PathBuf, source: io::Error },
+    #[error("{}: {error}", path.display())]
+    Inspect { path: PathBuf, error: io::Error },
+    #[error("failed to read {}: {error}", path.display())]
+    Read { path: PathBuf, error: io::Error },
     #[error(transparent)]
     Token(anyhow::Error),
 }
@@ -77,7 +77,7 @@ fn check_executable(path: &Path) -> Result<(), PathError> {
         Ok(metadata) if metadata.is_file() && metadata.permissions().mode() & 0o111 != 0 => Ok(()),
         Ok(_) => Err(PathError::NotExecutable(path.to_owned())),
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
-        Err(source) => Err(PathError::Inspect { path: path.to_owned(), source }),
+        Err(error) => Err(PathError::Inspect { path: path.to_owned(), error }),
     }
 }
 
@@ -88,6 +88,6 @@ fn check_token(file: &Path) -> Result<(), PathError> {
             eprintln!("warning: {} was not checked: {error}", file.display());
             Ok(())
         }
-        Err(source) => Err(PathError::Read { path: file.to_owned(), source }),
+        Err(error) => Err(PathError::Read { path: file.to_owned(), error }),
     }
 }

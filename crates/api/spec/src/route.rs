@@ -40,10 +40,10 @@ pub enum RouteError {
     Fields(crate::mount::MountError),
     #[error("the host is missing: use host=* to match every host")]
     MissingHost,
-    #[error("{key}: {source}")]
-    Duration { key: String, source: DurationError },
-    #[error("{key}: {source}")]
-    Size { key: String, source: SizeError },
+    #[error("{key}: {error}")]
+    Duration { key: String, error: DurationError },
+    #[error("{key}: {error}")]
+    Size { key: String, error: SizeError },
 
     #[error("unknown path match, protocol, scheme or certificate issuer")]
     UnknownEnumValue,

@@ -269,7 +269,7 @@ fn set_middleware(spec: &mut HttpMiddleware, key: &str, value: &str) -> Result<(
         "compress" => spec.compress = boolean(key, value)?,
         "max-body" => {
             let bytes = size::parse_ram(value)
-                .map_err(|source| RouteError::Size { key: key.to_owned(), source })?;
+                .map_err(|error| RouteError::Size { key: key.to_owned(), error })?;
             spec.max_body_bytes = bytes.unsigned_abs();
         }
         "response-timeout" => spec.response_timeout = Some(timeout(key, value)?),
@@ -305,7 +305,7 @@ fn boolean(key: &str, value: &str) -> Result<bool, RouteError> {
 fn timeout(key: &str, value: &str) -> Result<prost_types::Duration, RouteError> {
     duration::parse(value)
         .map(time::to_proto)
-        .map_err(|source| RouteError::Duration { key: key.to_owned(), source })
+        .map_err(|error| RouteError::Duration { key: key.to_owned(), error })
 }
 
 fn integer<T: std::str::FromStr>(key: &str, value: &str) -> Result<T, RouteError> {

@@ -32,7 +32,7 @@ impl Driver {
 pub enum DriverError {
     /// The systemd driver was requested on a host that does not support it.
     #[error("cannot use the systemd cgroup driver: {0}; use --cgroup-driver cgroupfs or auto")]
-    Unavailable(#[source] SystemdUnavailable),
+    Unavailable(SystemdUnavailable),
     /// The parent cgroup is not a slice.
     #[error(
         "invalid cgroup parent {0:?}: the systemd cgroup driver requires a valid slice named as \

@@ -46,7 +46,7 @@ pub enum SystemdUnavailable {
     #[error("the host does not use cgroup v2")]
     NoCgroupV2,
     #[error("systemd is not reachable: {0}")]
-    Unreachable(#[source] BusError),
+    Unreachable(BusError),
     #[error("systemd runs in a different PID or cgroup namespace")]
     OtherNamespace,
 }

@@ -201,7 +201,9 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
         .into_iter()
         .map(|bpf::Instruction(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k })
         .collect();
-    let Ok(len) = u16::try_from(program.len()) else { return Err(io::Error::last_os_error()) };
+    let Ok(len) = u16::try_from(program.len()) else {
+        return Err(io::Error::from_raw_os_error(libc::EINVAL));
+    };
     let program = libc::sock_fprog { len, filter: program.as_ptr().cast_mut() };
 
     // SAFETY: the `sock_fprog` and its instructions outlive the call, which copies them.

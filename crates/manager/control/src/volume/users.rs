@@ -92,7 +92,8 @@ pub fn unbound_reason(view: &View, service: &Service, name: &str) -> Option<Stri
         return None;
     }
 
-    // Binding does not depend on write access, so `read_only` cannot be the reason.
+    // A read-only mount is bound too if it is per slot or the service has one task, so report the
+    // sharing instead of `read_only`.
     let mount = claim::find_mount(service, name)?;
     Some(unmanaged_reason(service, &Mount { read_only: false, ..mount.clone() }))
 }
