@@ -145,7 +145,7 @@ impl Agent {
         // Restore networks first, because tasks need DNS and routes.
         let (networks, cache) = restore_networks(&config, cancel.child_token()).await;
 
-        let queue = StatusQueue::new(store.clone());
+        let status_queue = StatusQueue::new(store.clone());
         let doctor = Doctor {
             node_id: config.node_id(),
             http_proxy: HttpProxy::new(config.http_proxy.clone()).map_err(AgentError::HttpProxy)?,
@@ -156,7 +156,7 @@ impl Agent {
             assignments: assignments.clone(),
             session: session.clone(),
             disk_pressure: config.disk_pressure.clone(),
-            status_queue: queue.clone(),
+            status_queue: status_queue.clone(),
             checks: doctor::checks(),
             host_checks: config.host_checks.clone(),
         };
@@ -175,11 +175,16 @@ impl Agent {
             create_limit: ConcurrencyLimit::default(),
             remove_limit: ConcurrencyLimit::default(),
         }));
-        let host_shutdown = HostShutdown::new(session.clone(), queue.clone());
+        let host_shutdown = HostShutdown::new(session.clone(), status_queue.clone());
         let gate = host_shutdown.gate.clone();
-        let worker =
-            Worker::restore(executor.clone(), &store, queue.clone(), gate, cancel.child_token())
-                .map_err(state_error(&task_dir))?;
+        let worker = Worker::restore(
+            executor.clone(),
+            &store,
+            status_queue.clone(),
+            gate,
+            cancel.child_token(),
+        )
+        .map_err(state_error(&task_dir))?;
 
         // Find orphans before any task starts, so that new containers are not mistaken for orphans.
         let orphans = Orphans::find(&config.engine, &networks, &task_ids).await;
@@ -200,7 +205,7 @@ impl Agent {
             credentials: config.credentials,
             managers: config.managers,
             executor,
-            status_queue: queue.clone(),
+            status_queue: status_queue.clone(),
             networks,
             http_proxy: doctor.http_proxy.clone(),
             disk_pressure: config.disk_pressure,
@@ -223,7 +228,7 @@ impl Agent {
             volumes,
             doctor,
             path_monitor,
-            local_state: LocalState { status_queue: queue, assignments: assignments.clone() },
+            local_state: LocalState { status_queue, assignments: assignments.clone() },
             assignments,
             host_shutdown,
             fatal_error,
@@ -446,6 +451,8 @@ impl Orphans {
 
 /// Kills a container without a grace period and removes it.
 async fn remove_container(engine: &Engine, id: &str) -> Result<(), EngineError> {
-    engine.stop(id, None, Some(Duration::ZERO)).await?;
+    let default_signal = None;
+    let grace_period = Some(Duration::ZERO);
+    engine.stop(id, default_signal, grace_period).await?;
     engine.remove(id, RemoveVolumes::Anonymous).await
 }

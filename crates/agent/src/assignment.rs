@@ -83,7 +83,9 @@ impl Assignments {
 
         for change in message.changes {
             let action = change.action();
-            let Some(item) = change.assignment.and_then(|a| a.item) else { continue };
+            let Some(item) = change.assignment.and_then(|assignment| assignment.item) else {
+                continue;
+            };
             match action {
                 Action::Update => self.insert(item),
                 Action::Remove => self.remove(&item),

@@ -3,6 +3,10 @@
 //! The node always sends its complete attachment list: on every change, on every new session, and after every call with
 //! an unknown outcome. Unused addresses are therefore released as soon as a manager responds. The list is kept when the
 //! node leaves or joins a cluster. Nothing is sent until [`Attachments::restore`] has initialized it.
+//!
+//! An attachment is *detached* when its container leaves the network. It is *revoked* when the
+//! managers reject it, or when the node leaves the cluster: its container is then still connected,
+//! and the caller of [`Attachments::wait_revoked`] must disconnect it.
 
 mod sync;
 
@@ -240,7 +244,7 @@ impl Attachments {
         let mut connection = session.borrow().connection.clone();
         loop {
             let Some(active_connection) = &connection else {
-                connection = next_connection(&mut session, None).await;
+                connection = next_connection(&mut session, connection.as_ref()).await;
                 continue;
             };
             match self.try_allocate(active_connection, attachment).await {
@@ -338,10 +342,11 @@ impl Attachments {
         let mut session = agent.session.clone();
         let mut connection = session.borrow().connection.clone();
         loop {
-            let must_retry = match &connection {
-                Some(active_connection) => !self.sync_all(active_connection).await,
-                None => false,
-            };
+            let mut must_retry = false;
+            if let Some(active_connection) = &connection {
+                let has_responded = self.sync_all(active_connection).await;
+                must_retry = !has_responded;
+            }
 
             tokio::select! {
                 next = next_connection(&mut session, connection.as_ref()) => connection = next,

@@ -149,6 +149,7 @@ impl NodeInfo {
             task_id: task.id.clone(),
             task_name: task.full_name(),
             task_slot: match task.slot {
+                // The task of a global service has no slot, so its node identifies it.
                 0 => task.node_id.clone(),
                 slot => slot.to_string(),
             },

@@ -60,6 +60,7 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
         }
     }
 
+    // Choose the highest level of pressure and, within that level, the fewest free bytes.
     let spaces = disks.into_values().filter_map(|dir| DiskSpace::measure(dir).ok());
     spaces.min_by_key(|space| (Reverse(space.level()), space.free_bytes))
 }
@@ -67,8 +68,12 @@ fn check_disks(dirs: &[PathBuf]) -> Option<DiskSpace> {
 /// Returns whether the pressure level changed or, under pressure, the free space changed by more than 25% since the last report.
 fn should_report(reported: Option<&DiskSpace>, space: &DiskSpace) -> bool {
     let Some(reported) = reported else { return true };
-    let changed = space.free_bytes.abs_diff(reported.free_bytes) > reported.free_bytes / 4;
-    reported.level() != space.level() || (space.level() > Level::Normal && changed)
+    if reported.level() != space.level() {
+        return true;
+    }
+
+    let free_bytes_change = space.free_bytes.abs_diff(reported.free_bytes);
+    space.level() > Level::Normal && free_bytes_change > reported.free_bytes / 4
 }
 
 fn to_proto(space: &DiskSpace) -> DiskPressure {

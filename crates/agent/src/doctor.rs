@@ -1,5 +1,8 @@
-//! The problems of this node. Its checks run periodically for the leader. Its probes send packets,
-//! so they run only for `doctor`, which reaches the other nodes through `peers`.
+//! Finds the problems of this node.
+//!
+//! A *check* only inspects the node's state. Checks run periodically, and heartbeats carry their
+//! results to the leader. A *probe* sends packets, so probes run only for `swarmctl doctor`. The
+//! node that serves that command collects the results of the other nodes in the `peers` module.
 
 mod containers;
 mod disk;
@@ -79,10 +82,12 @@ impl Doctor {
     pub async fn diagnose(&self) -> NodeDiagnosis {
         let mut report = self.run(Depth::ChecksAndProbes).await;
 
-        // Many problems are transient while tasks start and stop. After a check that hangs, the
-        // caller would not wait for a second run.
-        let is_complete = report.problems.iter().all(|problem| problem.code != CHECK_FAILED.code);
-        if is_complete && !report.problems.is_empty() {
+        // Many problems are transient while tasks start and stop, so they must persist in a second
+        // run. If a check itself has failed, it may have timed out, and a second timeout would take
+        // longer than the caller waits.
+        let has_failed_check =
+            report.problems.iter().any(|problem| problem.code == CHECK_FAILED.code);
+        if !report.problems.is_empty() && !has_failed_check {
             sleep(RECHECK_DELAY).await;
             report = self.run(Depth::ChecksAndProbes).await;
         }

@@ -23,11 +23,12 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Handle for stopping the node's tasks. Clones share state.
 #[derive(Clone)]
 pub struct HostShutdown {
-    /// Canceled to make the session report the shutdown.
+    /// Canceled to make the session report the shutdown. Both tokens serve as flags that can be
+    /// awaited: canceling one sets it permanently.
     pub(crate) announced: CancellationToken,
     pub(crate) gate: ShutdownGate,
     /// Canceled once the managers have failed to respond, so that the timeout applies only once.
-    unreachable: CancellationToken,
+    gave_up: CancellationToken,
     session: watch::Receiver<SessionState>,
     status_queue: StatusQueue,
 }
@@ -37,7 +38,7 @@ impl HostShutdown {
         Self {
             announced: CancellationToken::new(),
             gate: ShutdownGate::default(),
-            unreachable: CancellationToken::new(),
+            gave_up: CancellationToken::new(),
             session,
             status_queue,
         }
@@ -69,7 +70,7 @@ impl HostShutdown {
             self.status_queue.wait_terminated(task_id).await;
             self.status_queue.wait_delivered(task_id).await;
         };
-        let _ = self.unreachable.run_until_cancelled(timeout(MANAGER_TIMEOUT, reported)).await;
+        let _ = self.gave_up.run_until_cancelled(timeout(MANAGER_TIMEOUT, reported)).await;
     }
 
     /// Returns whether the node has a session with managers that have recorded the shutdown.
@@ -78,14 +79,17 @@ impl HostShutdown {
         let recorded = async {
             session.wait_for(|state| state.connection.is_some() && is_recorded(state)).await.is_ok()
         };
-        let result = self.unreachable.run_until_cancelled(timeout(MANAGER_TIMEOUT, recorded)).await;
+        let result = self.gave_up.run_until_cancelled(timeout(MANAGER_TIMEOUT, recorded)).await;
+        if let Some(Ok(true)) = result {
+            return true;
+        }
 
-        let is_reachable = matches!(result, Some(Ok(true)));
-        if !is_reachable && !self.unreachable.is_cancelled() {
-            self.unreachable.cancel();
+        // The wait has timed out, the agent has stopped, or an earlier wait has already given up.
+        if !self.gave_up.is_cancelled() {
+            self.gave_up.cancel();
             tracing::warn!("no manager confirmed the shutdown; stopping tasks without draining");
         }
-        is_reachable
+        false
     }
 }
 

@@ -42,7 +42,8 @@ const MAX_ERROR_BYTES: usize = 1024;
 /// Configuration of the node's HTTP proxy.
 #[derive(Clone, Debug)]
 pub struct HttpProxyConfig {
-    /// The command line ends with the log format.
+    /// The process to run. Its command line must end with the log format, because `log_dir` is
+    /// appended as the next argument.
     pub process: ProcessConfig,
     /// Directory of the access log.
     pub log_dir: PathBuf,
@@ -222,13 +223,16 @@ impl HttpProxy {
         let reconciled = spawn_blocking(move || {
             let mut supervisor = shared.supervisor.lock();
             if is_shutting_down {
-                // The node's tasks stop next, and must wait for the requests in progress.
+                // The node's tasks stop next, and must wait for the requests in progress. The
+                // retiring proxy therefore still gets the latest configuration, if there is one.
                 let config = latest.as_ref().map(|latest| &latest.http);
-                return supervisor.retire(config.filter(|config| config.settings.is_some()));
+                let assigned_config = config.filter(|config| config.settings.is_some());
+                return supervisor.retire(assigned_config);
             }
 
             match latest {
                 Some(latest) => apply(&mut supervisor, &latest, &networks, is_disk_full),
+                // No assignments have arrived yet, so a previous daemon's proxy is left unchanged.
                 None => supervisor.observe(),
             }
         });
@@ -252,7 +256,8 @@ impl HttpProxy {
         let mut error = state.report.errors.join("; ");
         swarm_api::sanitize::truncate_middle(&mut error, MAX_ERROR_BYTES);
 
-        set_if_different(&self.shared.error, (!error.is_empty()).then_some(error));
+        let error = if error.is_empty() { None } else { Some(error) };
+        set_if_different(&self.shared.error, error);
         set_if_different(&self.shared.state, state);
     }
 }
@@ -276,25 +281,29 @@ fn apply(
     networks: &Networks,
     is_disk_full: bool,
 ) -> Report {
-    let Some([http, https]) = assignments.proxy_ports() else { return supervisor.retire(None) };
+    let Some([http, https]) = assignments.proxy_ports() else {
+        // The proxy is not assigned to this node.
+        let no_config = None;
+        return supervisor.retire(no_config);
+    };
 
     let mut config = assignments.http.clone();
     if is_disk_full && let Some(settings) = &mut config.settings {
         Arc::make_mut(settings).access_log = false;
     }
 
-    // The namespace is normally missing until the networks of the session have been applied. If
-    // `has_networks` were read second, networks applied between the two reads would cause a false
-    // error.
-    let has_networks = networks.applied().borrow().session_id == assignments.session_id;
+    // A missing namespace is an error only after the networks of this session have been applied.
+    // Check that first: in the other order, networks that are applied between the two reads would
+    // cause a false error.
+    let are_networks_applied = networks.applied().borrow().session_id == assignments.session_id;
     let namespace = networks.ingress_namespace(assignments);
     let namespace = namespace.and_then(|namespace| namespace.as_fd().try_clone_to_owned().ok());
-    let is_missing = has_networks && namespace.is_none();
+    let is_ingress_missing = are_networks_applied && namespace.is_none();
 
     let ports = [(Scheme::Http, http), (Scheme::Https, https)];
     let mut report = supervisor.reconcile(Desired { config, ports, namespace });
 
-    if is_missing && report.process_count == 0 {
+    if is_ingress_missing && report.process_count == 0 {
         report.errors.push("the ingress network is not available on this node".to_owned());
     }
     report

@@ -99,6 +99,7 @@ async fn listen(logs: &NodeLogs, channel: Channel) -> Result<(), Status> {
     let _guard = parent_token.clone().drop_guard();
 
     while let Some(message) = stream.message().await? {
+        // A message either closes a subscription or replaces the one with the same ID.
         if let Some(token) = active_subscriptions.remove(&message.id) {
             token.cancel();
         }
@@ -195,7 +196,7 @@ impl TaskLogPublisher<'_> {
             // A task whose container was removed has no logs, which is not an error in Docker.
             if self.options.follow {
                 let read_error = format!("task {task_id} has no container on node {node_id}");
-                self.send(Vec::new(), vec![read_error]).await;
+                self.send_error(read_error).await;
             }
             return;
         };
@@ -204,7 +205,7 @@ impl TaskLogPublisher<'_> {
             Ok(lines) => lines,
             Err(error) => {
                 let read_error = format!("task {task_id} on node {node_id}: {error}");
-                self.send(Vec::new(), vec![read_error]).await;
+                self.send_error(read_error).await;
                 return;
             }
         };
@@ -259,6 +260,11 @@ impl TaskLogPublisher<'_> {
         }
     }
 
+    async fn send_error(&self, read_error: String) {
+        let messages = Vec::new();
+        self.send(messages, vec![read_error]).await;
+    }
+
     /// Queues a message. Returns `false` if the manager has terminated the call.
     async fn send(&self, messages: Vec<LogMessage>, read_errors: Vec<String>) -> bool {
         let message = PublishLogsMessage {
@@ -283,6 +289,7 @@ fn read_options(options: &LogOptions) -> ReadOptions {
         |stream: LogStream| options.streams.is_empty() || options.streams.contains(&stream.into());
     ReadOptions {
         follow: options.follow,
+        // A negative `tail` selects all lines.
         tail: u64::try_from(options.tail).ok(),
         since: options.since.as_ref().and_then(|since| u64::try_from(to_nanos(since)).ok()),
         stdout: includes(LogStream::Stdout),

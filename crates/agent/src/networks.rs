@@ -1,6 +1,10 @@
-//! Reconciles the node's networks with its assignments. One loop applies network tables, DNS records and published ports
-//! when the assignments change, and another monitors the host. This module also connects the tasks' sandboxes to their
-//! networks.
+//! Reconciles the node's networks with its assignments. One loop applies network tables, DNS
+//! records and published ports when the assignments change, and another monitors the host. This
+//! module also connects the tasks' sandboxes to their networks.
+//!
+//! A *sandbox* is the network namespace of a container. A *table* is the data plane's complete
+//! configuration of an overlay or bridge network: its subnets, peers and virtual IPs. Other
+//! networks, such as macvlan, have no table and are set up *on demand*, when a task attaches.
 
 pub(crate) mod assignment_cache;
 mod attachments;
@@ -285,13 +289,15 @@ impl Networks {
                 () = self.shared.reapply.notified() => {}
                 () = sleep(REPAIR_INTERVAL) => continue,
             }
-            // Only the repair timer may skip the next apply.
+            // Something has changed, so the next iteration must apply everything. After the repair
+            // timer, which skips this line, it does so only if the last apply failed or is old.
             last_applied.completed = None;
         }
     }
 
-    /// Publishes the version of `assignments`, even if a part of them failed to apply. The update
-    /// is retried soon, and stopping tasks would otherwise be delayed.
+    /// Publishes the version of `assignments`, even if a part of them failed to apply. Stopping
+    /// tasks wait for every node to report that version, so one broken network would delay them
+    /// all. The failed part is retried soon.
     fn report_applied(&self, assignments: &Assignments) {
         self.shared
             .in_flight
@@ -341,8 +347,11 @@ impl Networks {
             tracing::warn!(%error, "failed to apply published ports");
         }
 
-        last_applied.completed =
-            is_complete.then(|| (AppliedVersion::of(assignments), Instant::now()));
+        last_applied.completed = if is_complete {
+            Some((AppliedVersion::of(assignments), Instant::now()))
+        } else {
+            None
+        };
     }
 
     /// Removes networks that are no longer assigned. Must run before new networks are applied, because they may reuse a VNI.
@@ -358,7 +367,11 @@ impl Networks {
         for id in existing.into_iter().map(IdBuf::new) {
             let is_needed =
                 assignments.networks.contains_key(&id) || self.shared.attachments.uses_network(&id);
-            if is_needed || !self.shared.ref_counts.try_mark_removed(&id) {
+            if is_needed {
+                continue;
+            }
+            // A task that is still stopping may reference a network that is no longer assigned.
+            if !self.shared.ref_counts.try_mark_removed(&id) {
                 continue;
             }
 
@@ -425,7 +438,8 @@ impl Networks {
         // Networks being detached remain referenced until the detach completes.
         self.shared.ref_counts.acquire(task_id, &ids);
         if !spec.resumed {
-            // A network in which this node allocates the address has no subnets to wait for.
+            // The address is missing if this node allocates it. The wait checks no address in such
+            // a network, so any placeholder will do.
             let targets: Vec<_> = spec
                 .attachments
                 .iter()
@@ -440,7 +454,8 @@ impl Networks {
             let address = self.sandboxes().allocate_address(&bridge.id, task_id, request).await?;
             attachments.push(Attachment::new(bridge.data_plane_id(), address));
         }
-        // Routed networks come first, because host ports require the default route to use one.
+        // Put macvlan and ipvlan networks last, because host ports work only if the default route
+        // uses one of the other networks.
         attachments.sort_by_key(|attachment| attachment.lan.is_some());
 
         let ports = spec.host_ports.iter().copied().map(PortRange::from).collect();

@@ -135,7 +135,14 @@ impl Peer for PeerService {
     ) -> Result<Response<ProbeNetworkResponse>, Status> {
         self.authorize(&request)?;
         let ProbeNetworkRequest { network_id, refresh } = request.into_inner();
-        match self.path_monitor.get_or_probe(Id::new(&network_id), refresh).await {
+        let network_id = Id::new(&network_id);
+        let result = if refresh {
+            self.path_monitor.probe(network_id).await
+        } else {
+            self.path_monitor.cached_or_probe(network_id).await
+        };
+
+        match result {
             Ok(result) => Ok(Response::new(ProbeNetworkResponse { probe_result: Some(result) })),
             Err(error @ NetError::UnknownNetwork(_)) => Err(Status::not_found(error.to_string())),
             Err(error) => Err(Status::internal(error.to_string())),

@@ -130,6 +130,7 @@ pub async fn run(config: SessionConfig, cancel: CancellationToken) {
         }
 
         let delay = async {
+            // There is no manager to retry, so only a change of the list ends the wait.
             if managers.is_empty() {
                 std::future::pending().await
             } else {
@@ -151,6 +152,7 @@ fn handle_removal(config: &SessionConfig, status: &Status) {
     if ErrorReason::from_status(status) == ErrorReason::NodeRemoved {
         let reason = status.message().to_owned();
         config.state.send_modify(|state| state.removal_reason = Some(reason));
+        // The empty set has no session ID, which distinguishes it from one that a manager sent.
         config.assignments.send_replace(Some(Arc::default()));
     }
 }
@@ -222,6 +224,15 @@ async fn receive_messages(
     }
 }
 
+/// Reason for sending a heartbeat.
+#[derive(PartialEq, Eq)]
+enum Trigger {
+    /// The period has passed, or a value has changed that every heartbeat carries.
+    Routine,
+    /// A value has changed that only the node description carries.
+    DescriptionChanged,
+}
+
 /// Cached TLS information of an identity. Determining the issuer verifies a signature, which is too slow for every heartbeat.
 struct TlsReport {
     identity: Arc<swarm_ca::Identity>,
@@ -265,32 +276,36 @@ async fn send_heartbeats(
     config.http_proxy.take_traffic().await;
 
     let mut described_at = Instant::now();
-    let mut is_repeat_due = false;
+    let mut must_repeat_description = false;
     let mut tls = TlsReport::new(config.credentials.identity());
 
     loop {
-        // Wait for the period, or for a change. Some changes must be sent in the description.
-        let mut host_changed = false;
-        tokio::select! {
-            () = sleep(period) => {}
-            _ = identities.changed() => {}
-            Ok(()) = keys.changed() => {}
-            Ok(()) = disk.changed() => {}
-            Ok(()) = host.changed() => host_changed = true,
-            Ok(()) = labels.changed() => host_changed = true,
-            Ok(()) = proxy_error.changed() => host_changed = true,
-            () = config.announcement_due() => host_changed = true,
-        }
+        let trigger = tokio::select! {
+            () = sleep(period) => Trigger::Routine,
+            _ = identities.changed() => Trigger::Routine,
+            Ok(()) = keys.changed() => Trigger::Routine,
+            Ok(()) = disk.changed() => Trigger::Routine,
+            Ok(()) = host.changed() => Trigger::DescriptionChanged,
+            Ok(()) = labels.changed() => Trigger::DescriptionChanged,
+            Ok(()) = proxy_error.changed() => Trigger::DescriptionChanged,
+            () = config.announcement_due() => Trigger::DescriptionChanged,
+        };
+        let has_description_changed = trigger == Trigger::DescriptionChanged;
 
         let mut description = None;
-        // The leader stores at most one change per second and discards the others, so each change is sent twice.
-        let is_repeat = std::mem::replace(&mut is_repeat_due, host_changed);
-        if host_changed || is_repeat || described_at.elapsed() >= DESCRIPTION_INTERVAL {
+        let is_description_due = described_at.elapsed() >= DESCRIPTION_INTERVAL;
+        if has_description_changed || must_repeat_description || is_description_due {
             description = Some(config.describe().await);
             described_at = Instant::now();
+            // This description already has the host's state, so that needs no further heartbeat.
             host.mark_unchanged();
         }
 
+        // The leader stores at most one change per second and discards the others. In case it
+        // discards this one, the next heartbeat repeats the description.
+        must_repeat_description = has_description_changed;
+
+        // Each usage sample is sent only once.
         let sample = match usage.has_changed() {
             Ok(true) => usage.borrow_and_update().clone(),
             _ => None,

@@ -50,9 +50,12 @@ pub struct UsageSampler {
 impl UsageSampler {
     /// Creates a sampler for the containers of `engine` and the filesystem that contains `dir`.
     pub fn new(engine: Engine, dir: PathBuf) -> (Self, UsageFeed) {
-        let (sender, latest) = watch::channel(None);
+        let (report_sender, latest) = watch::channel(None);
         let (period_sender, period) = watch::channel(DEFAULT_PERIOD);
-        (Self { engine, dir, period, latest: sender }, UsageFeed { latest, period: period_sender })
+
+        let sampler = Self { engine, dir, period, latest: report_sender };
+        let feed = UsageFeed { latest, period: period_sender };
+        (sampler, feed)
     }
 
     /// Samples until canceled.
@@ -141,8 +144,10 @@ fn nanos(time: Duration) -> u64 {
 
 /// Returns a counter's increase per second, or 0 if the counter was reset.
 fn rate_per_second(current: u64, previous: u64, elapsed: Duration) -> u64 {
-    let delta = u128::from(current.saturating_sub(previous)) * 1_000_000_000;
-    let rate = delta.checked_div(elapsed.as_nanos()).unwrap_or(0);
+    const NANOS_PER_SECOND: u128 = 1_000_000_000;
+
+    let increase = u128::from(current.saturating_sub(previous));
+    let rate = (increase * NANOS_PER_SECOND).checked_div(elapsed.as_nanos()).unwrap_or(0);
     u64::try_from(rate).unwrap_or(u64::MAX)
 }
 

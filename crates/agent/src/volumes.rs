@@ -28,7 +28,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::binding::required_copies;
+pub(crate) use self::binding::{Waiting, required_copies};
 use self::context::Context;
 pub use self::context::VolumesConfig;
 use self::reconciler::Reconciler;
@@ -64,12 +64,11 @@ impl Volumes {
         VolumeDataService::new(self.context.clone(), self.session.clone())
     }
 
-    /// Waits until a container can use all `bindings`. `on_wait` receives a status message, and whether the task waits only
-    /// for operations to be committed.
+    /// Waits until a container can use all `bindings`. `on_wait` receives the reason for the wait.
     pub(crate) async fn wait_for(
         &self,
         bindings: &[swarm_api::VolumeBinding],
-        on_wait: impl FnMut(String, bool),
+        on_wait: impl FnMut(Waiting),
     ) {
         binding::wait(&self.context, bindings, on_wait).await;
     }

@@ -148,7 +148,7 @@ fn plan_checks(
         }
 
         // A broken path is already reported, so the tasks behind it are skipped.
-        let unreachable = monitor.unreachable_nodes(network.id());
+        let unreachable = monitor.last_unreachable_peers(network.id());
         let backends = assignments
             .endpoints_on(network.id())
             .flat_map(ready_backends)
@@ -211,6 +211,7 @@ fn select_addresses<'a>(
     let per_node = if is_sampled { MAX_REMOTE_TASKS.div_ceil(by_node.len()) } else { usize::MAX };
 
     for mut addresses in by_node.into_values() {
+        // Shuffle the addresses in an order that depends only on this node's ID.
         addresses.sort_by_cached_key(|address| {
             let mut hasher = DefaultHasher::new();
             (local_id, address).hash(&mut hasher);
@@ -245,8 +246,11 @@ impl PlannedChecks {
             }
         }
 
-        failures.addresses = find_unreachable(&self.addresses)
-            .unwrap_or_else(|_| self.addresses.iter().copied().collect());
+        failures.addresses = match find_unreachable(&self.addresses) {
+            Ok(unreachable) => unreachable,
+            // If the probing itself fails, all addresses count as unreachable.
+            Err(_) => self.addresses.iter().copied().collect(),
+        };
         failures
     }
 }
@@ -317,7 +321,7 @@ fn add_unreachable_tasks(network: &str, nodes: TasksByNode<'_>, from: &str, repo
         return;
     }
 
-    // The source is omitted, so that all nodes that observe the fault report the same problem.
+    // Unlike above, `from` is omitted, so that all nodes that observe the fault report one problem.
     for (hostname, tasks) in nodes {
         let count = tasks.len();
         let first = tasks[0];

@@ -58,9 +58,11 @@ fn check_delivery(
         let object = Object::only("task status updates");
         let cause =
             format!("the managers have accepted no update from this node for {secs} s: {reason}");
+        // There is only one `managers` object, so it has no ID.
+        let managers_id = "";
         report
             .add(&TASK_STATUS_UNDELIVERED, object, cause, "check the swarmd log on this node")
-            .caused_by(&MANAGERS_UNREACHABLE, "");
+            .caused_by(&MANAGERS_UNREACHABLE, managers_id);
     }
 
     for (id, reason) in &delivery.rejected {

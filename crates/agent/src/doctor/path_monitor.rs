@@ -1,4 +1,9 @@
-//! Probes the other nodes through each network, periodically and on request. Caches the latest results and logs problems.
+//! Probes the other nodes through each overlay network, periodically and on request, and caches the
+//! latest result of each network.
+//!
+//! A peer is *unreachable* if the managers consider it ready but it does not reply. A periodic
+//! round logs such a peer only after it has missed several probes, and does not log it again while
+//! it stays unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,52 +57,64 @@ impl PathMonitor {
 
     async fn monitor(&self) {
         let mut delay = INITIAL_DELAY;
-        let mut logged = NodesByNetwork::new();
+        let mut known_failures = NodesByNetwork::new();
         loop {
             sleep(with_jitter(delay)).await;
-            logged = self.check_networks(&logged).await;
+            known_failures = self.run_round(&known_failures).await;
 
             let peers = u32::try_from(self.current_assignments().peers.len()).unwrap_or(u32::MAX);
             delay = (INTERVAL_PER_PEER * peers).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
     }
 
-    /// Probes all networks and logs the changes from `logged`, once per network. Returns the unreachable peers.
-    async fn check_networks(&self, logged: &NodesByNetwork) -> NodesByNetwork {
+    /// Probes all networks, and logs the unreachable peers that are not among the `known_failures`
+    /// of the previous round. Returns all unreachable peers.
+    async fn run_round(&self, known_failures: &NodesByNetwork) -> NodesByNetwork {
+        // Only overlay networks have a VXLAN network identifier.
         let assignments = self.current_assignments();
         let overlays = assignments.networks.values().filter(|network| network.vni != 0);
-        let ids: BTreeSet<_> = overlays.map(|network| network.id().to_owned()).collect();
-        self.results.lock().retain(|id, _| ids.contains(id));
+        let overlay_ids: BTreeSet<_> = overlays.map(|network| network.id().to_owned()).collect();
+        self.results.lock().retain(|id, _| overlay_ids.contains(id));
 
-        let mut unreachable = NodesByNetwork::new();
-        for id in ids {
-            let nodes = self.find_unreachable(&id).await;
-            unreachable.insert(id, nodes);
+        let mut failures = NodesByNetwork::new();
+        for id in overlay_ids {
+            let nodes = self.probe_for_failures(&id).await;
+            failures.insert(id, nodes);
         }
+        self.confirm_new_failures(known_failures, &mut failures).await;
 
-        // A peer may miss a probe because of a lost packet or handshake. Probe again, and keep only
-        // the peers that miss every probe.
-        for _ in 1..FAILURE_THRESHOLD {
-            let suspects = new_failures(logged, &unreachable);
-            if suspects.is_empty() {
-                break;
-            }
-            sleep(with_jitter(RETRY_DELAY)).await;
-            for id in suspects.into_keys() {
-                let current = self.find_unreachable(&id).await;
-                unreachable.entry(id).or_default().retain(|node| current.contains(node));
-            }
-        }
-
-        for (id, nodes) in new_failures(logged, &unreachable) {
+        for (id, nodes) in new_failures(known_failures, &failures) {
             self.log_unreachable(&id, &nodes);
         }
-        unreachable
+        failures
     }
 
-    async fn find_unreachable(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
+    /// Probes the networks that have new failures again, and removes the peers that reply from
+    /// `failures`. A single probe can fail because of a lost packet or handshake.
+    async fn confirm_new_failures(
+        &self,
+        known_failures: &NodesByNetwork,
+        failures: &mut NodesByNetwork,
+    ) {
+        let retries = FAILURE_THRESHOLD - 1;
+        for _ in 0..retries {
+            let suspects = new_failures(known_failures, failures);
+            if suspects.is_empty() {
+                return;
+            }
+
+            sleep(with_jitter(RETRY_DELAY)).await;
+            for id in suspects.into_keys() {
+                let still_failing = self.probe_for_failures(&id).await;
+                failures.entry(id).or_default().retain(|node| still_failing.contains(node));
+            }
+        }
+    }
+
+    /// Probes a network and returns its unreachable peers, or none if it cannot be probed.
+    async fn probe_for_failures(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
         match self.probe(network_id).await {
-            Ok(result) => unreachable_nodes(&result, &self.current_assignments()),
+            Ok(result) => unreachable_peers(&result, &self.current_assignments()),
             Err(error) => {
                 tracing::debug!(network = %network_id, %error, "failed to probe network paths");
                 BTreeSet::new()
@@ -118,24 +135,23 @@ impl PathMonitor {
         );
     }
 
-    /// Returns the cached probe result. Probes the network first if `refresh` is set or no result is cached.
-    pub async fn get_or_probe(
+    /// Returns the cached result of a network, or probes the network if there is none.
+    pub async fn cached_or_probe(
         &self,
         network_id: &Id<Network>,
-        refresh: bool,
     ) -> Result<NetworkProbeResult, NetError> {
         let cached = self.results.lock().get(network_id).cloned();
         match cached {
-            Some(cached) if !refresh => Ok(cached),
-            _ => self.probe(network_id).await,
+            Some(cached) => Ok(cached),
+            None => self.probe(network_id).await,
         }
     }
 
     /// Returns the IDs of the ready peers that did not reply to the latest probe of a network.
-    pub(super) fn unreachable_nodes(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
+    pub(super) fn last_unreachable_peers(&self, network_id: &Id<Network>) -> BTreeSet<IdBuf<Node>> {
         let assignments = self.current_assignments();
         match self.results.lock().get(network_id) {
-            Some(result) => unreachable_nodes(result, &assignments),
+            Some(result) => unreachable_peers(result, &assignments),
             None => BTreeSet::new(),
         }
     }
@@ -145,9 +161,10 @@ impl PathMonitor {
         self.net.data_path_port(encrypted)
     }
 
-    async fn probe(&self, network_id: &Id<Network>) -> Result<NetworkProbeResult, NetError> {
+    /// Probes a network and caches the result.
+    pub async fn probe(&self, network_id: &Id<Network>) -> Result<NetworkProbeResult, NetError> {
         let report = self.net.probe(network_id).await?;
-        let status = self.net.tunnel_status().await?;
+        let tunnel_status = self.net.tunnel_status().await?;
         let assignments = self.current_assignments();
         let network = assignments.networks.get(network_id);
         let encrypted = is_encrypted(&assignments, network_id);
@@ -162,7 +179,7 @@ impl PathMonitor {
             );
         }
 
-        let tunnels = if encrypted { status } else { None };
+        let tunnels = if encrypted { tunnel_status } else { None };
         let result = to_probe_result(report, tunnels.as_ref(), SystemTime::now());
         self.results.lock().insert(network_id.to_owned(), result.clone());
         Ok(result)
@@ -184,7 +201,7 @@ fn is_encrypted(assignments: &Assignments, network_id: &Id<Network>) -> bool {
 }
 
 /// Returns the IDs of the ready peers that did not reply.
-fn unreachable_nodes(
+fn unreachable_peers(
     result: &NetworkProbeResult,
     assignments: &Assignments,
 ) -> BTreeSet<IdBuf<Node>> {
@@ -198,12 +215,12 @@ fn unreachable_nodes(
     nodes
 }
 
-/// Returns the entries of `current` that are not in `logged`.
-fn new_failures(logged: &NodesByNetwork, current: &NodesByNetwork) -> NodesByNetwork {
+/// Returns the entries of `current` that are not in `known`.
+fn new_failures(known: &NodesByNetwork, current: &NodesByNetwork) -> NodesByNetwork {
     let mut failures = NodesByNetwork::new();
     for (network_id, nodes) in current {
-        let new_nodes = match logged.get(network_id) {
-            Some(logged_nodes) => nodes - logged_nodes,
+        let new_nodes = match known.get(network_id) {
+            Some(known_nodes) => nodes - known_nodes,
             None => nodes.clone(),
         };
         if !new_nodes.is_empty() {
@@ -266,7 +283,7 @@ mod tests {
             }
         };
         let failures = |ids: &[&str]| {
-            let nodes = unreachable_nodes(&probe_result(ids), &assignments);
+            let nodes = unreachable_peers(&probe_result(ids), &assignments);
             NodesByNetwork::from([(IdBuf::new("net"), nodes)])
         };
         let new = |logged: &[&str], current: &[&str]| -> Vec<String> {

@@ -44,12 +44,13 @@ type Problems = BTreeMap<PathProblem, Vec<String>>;
 
 /// Probes every overlay network of the node.
 pub(super) async fn check(monitor: &PathMonitor, assignments: &Assignments) -> Report {
+    // Only overlay networks have a VXLAN network identifier.
     let overlays: Vec<Arc<NetworkAssignment>> =
         assignments.networks.values().filter(|network| network.vni != 0).cloned().collect();
     let probes = overlays.into_iter().map(|network| {
         let monitor = monitor.clone();
         async move {
-            let outcome = monitor.get_or_probe(network.id(), true).await;
+            let outcome = monitor.probe(network.id()).await;
             (network, outcome)
         }
     });
@@ -88,7 +89,8 @@ fn summarize(problems: Problems, report: &mut Report) {
     let mut groups: BTreeMap<(String, String), Vec<PathProblem>> = BTreeMap::new();
     for (path, mut networks) in problems {
         networks.sort_unstable();
-        groups.entry((networks.join(", "), path.problem.clone())).or_default().push(path);
+        let networks_and_problem = (networks.join(", "), path.problem.clone());
+        groups.entry(networks_and_problem).or_default().push(path);
     }
 
     for ((networks, problem), paths) in groups {
@@ -127,8 +129,8 @@ fn add_problems(
         let Some(peer) = assignments.peers.get(path.node_id()).filter(|peer| peer.ready) else {
             continue;
         };
-        let link = PathRequirements { peer, port, mtu: probe.mtu, encrypted };
-        if let Some(problem) = diagnose_path(path, &link) {
+        let requirements = PathRequirements { peer, port, mtu: probe.mtu, encrypted };
+        if let Some(problem) = diagnose_path(path, &requirements) {
             problems.entry(problem).or_default().push(network.name.clone());
         }
     }
@@ -144,8 +146,8 @@ struct PathRequirements<'a> {
 }
 
 /// Returns the most severe problem of a path, if it has any.
-fn diagnose_path(path: &PeerPath, link: &PathRequirements<'_>) -> Option<PathProblem> {
-    let PathRequirements { peer, port, mtu, encrypted } = *link;
+fn diagnose_path(path: &PeerPath, requirements: &PathRequirements<'_>) -> Option<PathProblem> {
+    let PathRequirements { peer, port, mtu, encrypted } = *requirements;
     let path_mtu = path.path_mtu;
 
     let (problem, remedy) = if path.accepts_spoofed && encrypted {

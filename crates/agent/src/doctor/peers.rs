@@ -87,12 +87,14 @@ impl Doctor {
             results.retain(|id, _| !suspects.contains(id));
             let peers = suspects.iter().filter_map(|id| current.peers.get(id).cloned()).collect();
             let rechecked = self.diagnose_peers(peers).await;
+            // This node may have been the one that was behind, so its digests are renewed too.
             local.network_digests = network_digests(&self.current_assignments());
             results.extend(rechecked);
         }
 
         let mut response = DiagnoseResponse::default();
         for (id, (peer, result)) in results {
+            // The first comparison found no problems with the other peers.
             if suspects.contains(&id) {
                 response.problems.extend(compare_peer(&assignments, &local, &peer, &result));
             }
@@ -216,7 +218,9 @@ fn compare_endpoints(
     report: &mut Report,
 ) {
     for (id, digest) in &local.network_digests {
-        if other.network_digests.get(id).is_none_or(|other| other == digest) {
+        // The other node has only the networks that it uses.
+        let Some(other_digest) = other.network_digests.get(id) else { continue };
+        if other_digest == digest {
             continue;
         }
 

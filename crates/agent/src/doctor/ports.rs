@@ -93,6 +93,7 @@ fn expected_open_ports(
     local_id: &Id<Node>,
     local_address: &str,
 ) -> Vec<PublishedPort> {
+    // Find the ready peer whose ID follows this node's, wrapping around after the last ID.
     let peers: BTreeMap<&Id<Node>, _> =
         assignments.peers.iter().map(|(id, peer)| (&**id, peer)).collect();
     let peers_in_ring_order = peers.range(local_id..).chain(peers.range(..local_id));

@@ -45,7 +45,8 @@ async fn check(networks: &Networks, assignments: &Assignments) -> Report {
     let mut attempts = Vec::new();
     for service in assignments.http.services.values() {
         let is_local = |backend: &HttpBackend| assignments.tasks.contains_key(backend.task_id());
-        for address in targets(service, is_local).into_iter().take(MAX_TARGETS - attempts.len()) {
+        let remaining = MAX_TARGETS - attempts.len();
+        for address in targets(service, is_local).into_iter().take(remaining) {
             let name = service.service_name.clone();
             let namespace = namespace.clone();
             attempts.push(async move { (name, address, connect(&namespace, address).await) });
@@ -75,7 +76,8 @@ fn targets(
     is_local: impl Fn(&HttpBackend) -> bool,
 ) -> BTreeSet<SocketAddrV4> {
     let mut targets = BTreeSet::new();
-    let backend = service.backends.iter().min_by_key(|backend| !is_local(backend));
+    let local_backend = service.backends.iter().find(|backend| is_local(backend));
+    let backend = local_backend.or(service.backends.first());
     let Some(address) = backend.and_then(|backend| backend.address.parse().ok()) else {
         return targets;
     };
@@ -92,6 +94,7 @@ fn targets(
 }
 
 async fn connect(namespace: &NetNs, address: SocketAddrV4) -> io::Result<()> {
+    // A socket stays in the namespace in which it was created, so this thread can connect it.
     let socket = namespace.run(TcpSocket::new_v4).await.map_err(io::Error::other)??;
     match timeout(CONNECT_TIMEOUT, socket.connect(SocketAddr::V4(address))).await {
         Ok(connected) => connected.map(drop),

@@ -22,11 +22,15 @@ pub(super) struct Polling {
 impl Polling {
     /// Returns the time to wait after `report`.
     pub(super) fn next_interval(&mut self, report: Report) -> Duration {
-        let is_new_drain = !report.draining_tasks.is_subset(&self.report.draining_tasks)
-            || (report.is_drain_unknown && !self.report.is_drain_unknown);
-        self.interval = if is_new_drain {
+        // If the drain is unknown, the proxy did not respond and any backend may have requests.
+        let previous = &self.report;
+        let has_new_draining_task = !report.draining_tasks.is_subset(&previous.draining_tasks);
+        let has_become_unknown = report.is_drain_unknown && !previous.is_drain_unknown;
+        let is_draining = report.is_drain_unknown || !report.draining_tasks.is_empty();
+
+        self.interval = if has_new_draining_task || has_become_unknown {
             MIN_DRAIN_INTERVAL
-        } else if report.is_drain_unknown || !report.draining_tasks.is_empty() {
+        } else if is_draining {
             (self.interval + self.interval / 4).min(MAX_DRAIN_INTERVAL)
         } else if report.errors.is_empty() {
             REPAIR_INTERVAL

@@ -32,7 +32,7 @@ impl TrafficBuffer {
             }
             traffic.latency_buckets.truncate(BUCKET_COUNT);
 
-            let total = self.0.entry(key).or_insert_with(|| without_counts(&traffic, 0));
+            let total = self.0.entry(key).or_insert_with(|| without_counts(&traffic));
             total.requests = total.requests.saturating_add(traffic.requests);
             total.errors = total.errors.saturating_add(traffic.errors);
             total.active = total.active.saturating_add(traffic.active);
@@ -51,7 +51,7 @@ impl TrafficBuffer {
         let mut report = Vec::new();
         for (key, total) in std::mem::take(&mut self.0) {
             if total.active > 0 {
-                self.0.insert(key, without_counts(&total, total.active));
+                self.0.insert(key, HttpTraffic { active: total.active, ..without_counts(&total) });
             }
             if total.active > 0 || total.requests > 0 {
                 report.push(total);
@@ -61,11 +61,10 @@ impl TrafficBuffer {
     }
 }
 
-fn without_counts(traffic: &HttpTraffic, active: u64) -> HttpTraffic {
+fn without_counts(traffic: &HttpTraffic) -> HttpTraffic {
     HttpTraffic {
         service_id: traffic.service_id.clone(),
         spec_version: traffic.spec_version,
-        active,
         ..HttpTraffic::default()
     }
 }

@@ -22,7 +22,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failure to read the socket.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Session ID and service ID. A call to a lost leader must not delay the call to its successor.
+/// Session ID and service ID of a call in progress. A request for the same pair is dropped. With
+/// the session in the key, a call that hangs on a lost leader does not block one to its successor.
 type Call = (String, IdBuf<Service>);
 
 /// Forwards the service IDs that arrive on `requests`. Never returns.

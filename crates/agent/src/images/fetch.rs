@@ -96,6 +96,11 @@ impl FetchError {
     }
 }
 
+/// Returns whether a reference has the form `NAME@DIGEST`, and so always denotes the same image.
+pub(super) fn has_digest(reference: &str) -> bool {
+    reference.contains('@')
+}
+
 /// Fetches images. Clones share the locks.
 #[derive(Clone)]
 pub struct Fetcher {
@@ -145,7 +150,7 @@ impl Fetcher {
 
         let policy = task.container().map(ContainerSpec::pull_policy).unwrap_or_default();
         let image = match policy {
-            PullPolicy::Always if !reference.contains('@') => {
+            PullPolicy::Always if !has_digest(reference) => {
                 self.refresh(&request, auth, progress).await?
             }
             PullPolicy::Always | PullPolicy::Missing => {
@@ -154,7 +159,7 @@ impl Fetcher {
             PullPolicy::Never => self.get_from_cluster(&request, progress).await?,
         };
 
-        if request.restriction.is_none() || reference.contains('@') {
+        if request.restriction.is_none() || has_digest(reference) {
             return Ok(reference.to_owned());
         }
         // Pin the digest, because a restricted fetch does not create the tag and an existing local tag with that name
@@ -231,9 +236,8 @@ impl Fetcher {
     ) -> Result<Image, FetchError> {
         self.images.check_disk_space()?;
         let progress = Progress::new(progress);
-        let has_digest = request.reference.contains('@');
 
-        if has_digest
+        if has_digest(request.reference)
             && let Some(image) =
                 self.fetch_from_peers(request, MinThroughput::FAST, &progress).await
         {
@@ -282,7 +286,7 @@ impl Fetcher {
         for peer in assignments.peers.values().filter(|peer| peer.ready) {
             if session.is_manager(peer.id()) {
                 candidates.push((peer.clone(), MANAGER_TIMEOUT));
-            } else if reference.contains('@') {
+            } else if has_digest(reference) {
                 candidates.push((peer.clone(), WORKER_TIMEOUT));
             }
         }

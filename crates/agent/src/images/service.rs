@@ -134,15 +134,18 @@ impl Images for ImageService {
 
         let copy = async {
             let images = self.engine.images();
+            let unrestricted = None;
             let auth = credentials::for_image(&request.source, request.source_auth.as_ref());
-            let source = images.repository(&source, auth, None, RepositoryAccess::Pull).await?;
+            let source =
+                images.repository(&source, auth, unrestricted, RepositoryAccess::Pull).await?;
 
             let auth = request.destination_auth.as_ref();
             let auth = credentials::for_image(&request.destination, auth);
             let target =
-                images.repository(&destination, auth, None, RepositoryAccess::Push).await?;
+                images.repository(&destination, auth, unrestricted, RepositoryAccess::Push).await?;
 
-            source.copy_to(&target, Some(request.tag.as_str()).filter(|tag| !tag.is_empty())).await
+            let tag = if request.tag.is_empty() { None } else { Some(request.tag.as_str()) };
+            source.copy_to(&target, tag).await
         };
 
         let CopyResult { digest, artifacts } = copy.await.map_err(to_status)?;
@@ -176,8 +179,9 @@ pub fn parse_reference(reference: &str) -> Result<ImageRef, Status> {
 }
 
 impl ImageService {
-    /// Returns the API client that sent the request, if any. The controller of a followed stack is not in the session's list, so
-    /// its in-process requests carry its rights.
+    /// Returns the API client that sent the request, if any. Clients are normally looked up in the
+    /// session. The controller of a followed stack is not listed there, so it attaches its
+    /// `ApiClient` to the requests that it makes within the process.
     pub fn calling_client(&self, extensions: &Extensions) -> Result<Option<ApiClient>, Status> {
         let Some(Caller::Client { client_id }) = extensions.get() else { return Ok(None) };
         if let Some(client) = extensions.get::<ApiClient>() {
@@ -224,6 +228,7 @@ impl ImageService {
         restriction: Option<&Restriction>,
         error: ImageError,
     ) -> Result<String, Status> {
+        // The local lookup applied the restriction. If it succeeds without, the copy is forbidden.
         let has_forbidden_local_copy =
             restriction.is_some() && self.engine.images().get(reference).await.is_ok();
         if !has_forbidden_local_copy {
@@ -243,7 +248,8 @@ impl ImageService {
              unless an admin allows its repository with 'client create --image'; {error}"
         );
         sanitize::truncate_middle(&mut message, sanitize::MAX_MESSAGE_LEN);
-        Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, message, ""))
+        let no_cause = "";
+        Err(ErrorReason::ImageDenied.status(Code::PermissionDenied, message, no_cause))
     }
 }
 

@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::io::ReaderStream;
 use tonic::{Code, Status};
 
+use super::fetch::has_digest;
 use super::restriction;
 use super::service::to_status;
 use crate::session_state::SessionState;
@@ -56,20 +57,23 @@ impl ImageSource {
             return self.local_digest(&reference, restriction.as_ref()).await;
         };
 
-        // A fetch may query every node, so avoid contacting the leader if the image is unavailable.
-        let is_cached = self.local_digest(&reference, None).await?.is_some();
-        if !is_cached && !self.images.can_relay(&reference, None) {
+        // A fetch may query every node. Do not ask the leader if this node could not supply the
+        // image even to an unrestricted task.
+        let unrestricted = None;
+        let is_cached = self.local_digest(&reference, unrestricted).await?.is_some();
+        if !is_cached && !self.images.can_relay(&reference, unrestricted) {
             return Ok(None);
         }
 
-        // Respond as if the image were missing, to avoid revealing this node's cached images.
+        // If the leader denies the request, respond as if the image were missing, so that the
+        // caller cannot find out which images this node has.
         let Some(grant) = self.authorize(caller, Some(task_id), &reference).await? else {
             return Ok(None);
         };
         let restriction = restriction::from_access(grant.access(), &grant.stack);
 
         let cached_digest = self.local_digest(&reference, restriction.as_ref()).await?;
-        let is_cached_by_digest = cached_digest.is_some() && reference.contains('@');
+        let is_cached_by_digest = cached_digest.is_some() && has_digest(&reference);
         if is_cached_by_digest || !self.images.can_relay(&reference, restriction.as_ref()) {
             return Ok(cached_digest);
         }
@@ -147,7 +151,7 @@ impl ImageSource {
         };
 
         let response = response?;
-        Ok(response.allowed.then_some(response))
+        if response.allowed { Ok(Some(response)) } else { Ok(None) }
     }
 
     /// Repeats the call until a leader responds.

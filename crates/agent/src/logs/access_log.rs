@@ -51,9 +51,11 @@ async fn send_records(
 
     while !sender.is_closed() {
         // The reader blocks, so it moves to a blocking thread and back for each read.
-        let lines;
-        (lines, reader) = spawn_blocking(move || (reader.read(), reader)).await?;
-        match lines? {
+        let (result, returned_reader) = spawn_blocking(move || (reader.read(), reader)).await?;
+        reader = returned_reader;
+
+        // An empty batch means that no record was selected, and `None` that the log has ended.
+        match result? {
             Some(lines) if lines.is_empty() => {}
             Some(lines) => {
                 let message = PublishLogsMessage {

@@ -83,16 +83,14 @@ impl AssignmentCache {
 
     /// Writes the changes since the previous call.
     pub fn write(&mut self, assignments: &Assignments) {
+        // Taking the file leaves `None` after a failure, so the next call rewrites it.
         let result = match self.file.take() {
-            Some(file) if file.appended_len < file.base_len.max(MIN_COMPACTION_SIZE) => {
-                file.append(assignments)
-            }
+            Some(file) if !file.needs_compaction() => file.append(assignments),
             _ => self.rewrite(assignments),
         };
 
         match result {
             Ok(file) => self.file = Some(file),
-            // The next call rewrites the file.
             Err(error) => {
                 let path = self.path.display();
                 tracing::warn!(%path, %error, "failed to write assignment cache");
@@ -114,6 +112,10 @@ impl AssignmentCache {
 }
 
 impl CacheFile {
+    fn needs_compaction(&self) -> bool {
+        self.appended_len >= self.base_len.max(MIN_COMPACTION_SIZE)
+    }
+
     fn append(mut self, assignments: &Assignments) -> io::Result<Self> {
         let changes = diff_assignments(&self.assignments, assignments);
         if !changes.is_empty() {

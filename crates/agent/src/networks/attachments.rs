@@ -1,5 +1,6 @@
-//! Resolves a task's networks to data plane attachments, including the networks that have no table: macvlan and ipvlan
-//! networks, and networks that each node configures from its own config-only network.
+//! Resolves a task's networks to data plane attachments, including the networks that have no table:
+//! macvlan and ipvlan networks (*LAN* networks), and networks that each node configures from its
+//! own config-only network. The node's local version of such a network is called an *instance*.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -79,14 +80,15 @@ impl Networks {
         task_id: &Id<Task>,
         spec: &SandboxSpec,
     ) -> Result<Vec<Attachment>, NetworksError> {
-        let routed = self.shared.net.network_ids().await;
-        let existing = self.shared.net.lan_attachments(task_id).await;
+        let ids_with_table = self.shared.net.network_ids().await;
+        let lan_attachments = self.shared.net.lan_attachments(task_id).await;
 
         let mut attachments = Vec::new();
         for (id, address) in &spec.attachments {
             let network = self.shared.on_demand.lock().get(id).cloned();
             let is_instance = matches!(network, Some(OnDemandNetwork::Instance(_)))
                 || self.sandboxes().instance(id).is_some();
+            // In an instance, this node allocates the address, even if the task requests one.
             let address = match *address {
                 Some(address) if !is_instance => address,
                 requested => {
@@ -100,17 +102,19 @@ impl Networks {
                 configure(Attachment::new(id.as_str(), address), spec.interfaces.get(id));
             attachment.extra.extend(spec.static_ipv6.get(id).copied().map(IpAddr::V6));
 
-            if routed.iter().any(|routed| routed == id.as_str()) {
+            let has_table = ids_with_table.iter().any(|other| other == id.as_str());
+            let existing_lan = lan_attachments.iter().find(|lan| lan.network_id == id.as_str());
+            if has_table {
                 attachments.push(attachment);
-            } else if let Some(current) = existing.iter().find(|lan| lan.network_id == id.as_str())
-            {
-                attachments.push(current.clone());
+            } else if let Some(existing) = existing_lan {
+                attachments.push(existing.clone());
             } else if let Some(OnDemandNetwork::Lan(mut lan, subnets)) = network {
                 let subnet = subnets.into_iter().find(|subnet| subnet.contains(&address));
                 lan.subnet = subnet.unwrap_or(lan.subnet);
                 attachments.push(Attachment { lan: Some(lan), ..attachment });
             } else if !spec.resumed {
-                // For a resumed task, the managers may just not have sent the network yet.
+                // A resumed task skips an unknown network, which the managers may not have sent
+                // yet. For any other task, it is an error.
                 return Err(NetError::UnknownNetwork(id.to_string()).into());
             }
         }

@@ -23,7 +23,8 @@ const POLL_DIVISOR: u32 = 8;
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for ports that are only exposed by the image, which the task's command often does not serve.
 const EXPOSED_LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Number of consecutive checks that must observe no change, because none may be open between two connections.
+/// Number of consecutive checks that must observe no change. A single check could fall into the gap
+/// between two connections of a busy client.
 const MIN_QUIET_CHECKS: u32 = 6;
 /// Quiet period while connections are open, because their clients may reconnect when they close.
 const IDLE_THRESHOLD: Duration = Duration::from_millis(400);
@@ -115,6 +116,7 @@ impl<'a> ConnectionMonitor<'a> {
                 if start.elapsed() > timeout {
                     return false;
                 }
+                // Check often at first, and less often the longer the wait lasts.
                 let interval = (start.elapsed() / POLL_DIVISOR).clamp(min_interval, POLL_INTERVAL);
                 std::thread::sleep(interval);
             }
@@ -122,7 +124,8 @@ impl<'a> ConnectionMonitor<'a> {
         };
 
         // An error means that the namespace does not exist, so no wait is needed.
-        if let Ok(false) = self.networks.run_in_sandbox(self.task_id, wait).await {
+        let is_met = self.networks.run_in_sandbox(self.task_id, wait).await;
+        if let Ok(false) = is_met {
             tracing::debug!(
                 task = %self.task_id, ?timeout,
                 "timed out waiting for task connections"
@@ -210,10 +213,10 @@ fn is_non_loopback(socket: &TcpSocket) -> bool {
 
 /// Returns whether any data or FIN of a non-loopback connection has not been acknowledged by the peer.
 fn has_unacked_data(socket: &TcpSocket) -> bool {
-    let unsent = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
+    let is_unacked = socket.unacked_bytes > 0 && socket.state != TcpState::SynSent;
     // Data from the task that a proxy in this namespace has not forwarded yet.
-    let unread = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
-    is_non_loopback(socket) && (unsent || unread)
+    let is_unforwarded = socket.unread_bytes > 0 && socket.state == TcpState::CloseWait;
+    is_non_loopback(socket) && (is_unacked || is_unforwarded)
 }
 
 #[cfg(test)]

@@ -60,11 +60,8 @@ impl Networks {
     ) -> Result<(), NetworksError> {
         let ingress = self.shared.ingress_network_id.lock().clone();
         // After a restart, the ingress network may not be assigned yet, but the relays are still running.
-        let Some((_, Some(address))) =
-            attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref())
-        else {
-            return Ok(());
-        };
+        let attachment = attachments.iter().find(|(id, _)| Some(id) == ingress.as_ref());
+        let Some((_, Some(address))) = attachment else { return Ok(()) };
 
         for (target, published) in published {
             let target = SocketAddrV4::new(*address, *target);
@@ -80,12 +77,14 @@ impl Networks {
         let internal_networks = self.shared.internal_network_ids.lock();
         let ingress = self.shared.ingress_network_id.lock();
 
-        // A container without networks still has a resolver, which must not forward its queries upstream.
-        let non_ingress: Vec<_> =
-            networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
-        let only_internal = networks.is_empty()
-            || (!non_ingress.is_empty()
-                && non_ingress.iter().all(|id| internal_networks.contains(*id)));
+        // The resolver forwards no queries upstream if the container has no networks, or only
+        // internal ones. The ingress network is ignored, unless it is the only network.
+        let others: Vec<_> = networks.iter().filter(|id| Some(*id) != ingress.as_ref()).collect();
+        let only_internal = if others.is_empty() {
+            networks.is_empty()
+        } else {
+            others.iter().all(|id| internal_networks.contains(*id))
+        };
 
         ResolverConfig {
             networks: networks.into_iter().map(String::from).collect(),

@@ -97,7 +97,11 @@ impl DrainWaiter {
     }
 
     async fn wait_for_requests(&self, task: &Task) {
-        while self.wait_for_managers(task).await {
+        loop {
+            let has_requests = self.wait_for_managers(task).await;
+            if !has_requests {
+                return;
+            }
             sleep(RETRY_DELAY).await;
         }
     }
@@ -145,7 +149,8 @@ pub async fn report_applied_version(
     let mut client = DispatcherClient::new(connection.channel);
     let mut reported = None;
     loop {
-        // Read the version first, because the backends that it removed are tracked before it is set.
+        // The networks add removed backends to `in_flight` before they publish the version. Reading
+        // in the opposite order could report a new version without the tasks that it is draining.
         let applied = networks.borrow_and_update().clone();
         let request =
             applied_request(&applied, &in_flight.borrow_and_update(), &proxy.borrow_and_update());

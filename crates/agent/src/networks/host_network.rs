@@ -149,7 +149,8 @@ impl Networks {
 
     /// Reloads the host network state. Values that cannot be read are left unchanged.
     pub async fn refresh_host_network(&self) -> HostNetwork {
-        self.read_host_network().await.0
+        let (state, _listen_addrs) = self.read_host_network().await;
+        state
     }
 
     /// Like [`Networks::refresh_host_network`], but also returns the addresses of the listening TCP sockets.
@@ -218,8 +219,8 @@ impl Networks {
 
     /// Returns the current conflicts.
     pub(crate) async fn conflicts(&self, assignments: &Assignments) -> BTreeSet<Conflict> {
-        let (HostNetwork { routes, firewall_blocks, .. }, listen_addrs) =
-            self.read_host_network().await;
+        let (host, listen_addrs) = self.read_host_network().await;
+        let HostNetwork { routes, firewall_blocks, .. } = host;
         let mut conflicts = route_conflicts(assignments, &routes);
 
         match self.shared.net.lost_data_path_address().await {
@@ -322,7 +323,8 @@ fn unencrypted_networks(assignments: &Assignments) -> Vec<&str> {
     let mut names = Vec::new();
     for network in assignments.networks.values() {
         let is_encrypted = network.spec.as_ref().is_none_or(NetworkSpec::is_encrypted);
-        if network.vni != 0 && !is_encrypted {
+        let is_overlay = network.vni != 0;
+        if is_overlay && !is_encrypted {
             names.push(network.name.as_str());
         }
     }
@@ -400,6 +402,7 @@ fn collides(port: &PortConfig, listen_addr: &SocketAddr) -> bool {
     let listen_ip = listen_addr.ip().to_canonical();
     match port.host_ip.parse::<IpAddr>() {
         Ok(host_ip) => listen_ip.is_unspecified() || listen_ip == host_ip,
+        // Without a host IP, the port is published on all addresses.
         Err(_) => true,
     }
 }

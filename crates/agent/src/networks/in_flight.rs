@@ -65,7 +65,8 @@ impl InFlight {
                 .map(Backend::task_id)
                 .collect();
             for backend in endpoint.backends.iter().filter(|backend| !is_selectable(backend)) {
-                // The rules of the previous daemon may have selected any backend.
+                // On the first call, it is unknown what the rules of the previous daemon selected,
+                // so assume that they selected every backend.
                 let was_selectable = previous.is_none() || selectable.contains(backend.task_id());
                 if was_selectable && let Ok(address) = backend.address.parse() {
                     self.backends.push(FormerBackend {
@@ -92,7 +93,9 @@ impl InFlight {
         listed_at: Instant,
     ) {
         for backend in &mut self.backends {
-            if backend.network_id != network_id || backend.removed_at > listed_at {
+            // A listing that began before the removal may lack the backend's last flows.
+            let is_covered = backend.network_id == network_id && backend.removed_at <= listed_at;
+            if !is_covered {
                 continue;
             }
 
@@ -104,8 +107,11 @@ impl InFlight {
             backend.flows = Some(current);
         }
 
-        self.backends
-            .retain(|backend| backend.flows.as_ref().is_none_or(|flows| !flows.is_empty()));
+        self.backends.retain(|backend| match &backend.flows {
+            Some(in_flight) => !in_flight.is_empty(),
+            // The backend has not been checked yet.
+            None => true,
+        });
     }
 
     fn remove_expired(&mut self, now: Instant) {

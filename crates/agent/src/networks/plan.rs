@@ -208,10 +208,11 @@ pub fn to_net_protocol(protocol: Protocol) -> NetProtocol {
     }
 }
 
-/// Returns whether a backend is eligible for new connections: it is ready, or it is starting and the service has no ready
-/// task. Starting tasks may depend on each other to become ready.
-pub(crate) fn is_eligible(backend: &Backend, has_ready: bool) -> bool {
-    backend.ready || (!has_ready && backend.starting)
+/// Returns whether a backend is eligible for new connections. Callers set `needs_ready` if the
+/// service has a ready task. Until then, starting tasks are eligible too, because they may depend
+/// on each other to become ready.
+pub(crate) fn is_eligible(backend: &Backend, needs_ready: bool) -> bool {
+    backend.ready || (backend.starting && !needs_ready)
 }
 
 /// Builds the service's virtual IP configuration. Ingress traffic is only sent to ready tasks.
@@ -303,7 +304,8 @@ fn network_peer(peer: &PeerAssignment, network: &NetworkAssignment) -> Option<Pe
 fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
     /// The minimum link MTU of IPv6 (RFC 8200), in bytes.
     const MIN_LINK_MTU: u32 = 1280;
-    if reported == 0 || !matches!(configured_mtu(network), Ok(None)) {
+    let is_mtu_automatic = matches!(configured_mtu(network), Ok(None));
+    if reported == 0 || !is_mtu_automatic {
         return None;
     }
 
@@ -321,8 +323,10 @@ fn peer_mtu(network: &NetworkAssignment, reported: u32) -> Option<u32> {
 fn configured_mtu(network: &NetworkAssignment) -> Result<Option<u32>, PlanError> {
     let Some(spec) = &network.spec else { return Ok(None) };
     let options = &spec.driver_opts;
-    let value = options.get("mtu").or_else(|| options.get("com.docker.network.driver.mtu"));
-    value.map(|value| parse_field(network, "mtu", value)).transpose()
+    match options.get("mtu").or_else(|| options.get("com.docker.network.driver.mtu")) {
+        Some(value) => Ok(Some(parse_field(network, "mtu", value)?)),
+        None => Ok(None),
+    }
 }
 
 fn parse_field<T: std::str::FromStr>(

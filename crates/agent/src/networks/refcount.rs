@@ -53,7 +53,8 @@ impl NetworkRefs {
 
     /// Replaces a task's references. Returns whether they changed.
     pub fn replace(&self, task: &Id<Task>, ids: BTreeSet<IdBuf<Network>>) -> bool {
-        self.task_refs.lock().insert(task.to_owned(), ids.clone()) != Some(ids)
+        let previous = self.task_refs.lock().insert(task.to_owned(), ids.clone());
+        previous != Some(ids)
     }
 
     /// Removes all references held by a task.
@@ -63,8 +64,10 @@ impl NetworkRefs {
 
     /// Marks a network as down if no task references it. Returns whether the network may be removed.
     pub fn try_mark_removed(&self, id: &Id<Network>) -> bool {
-        let in_use = self.task_refs.lock();
-        let is_unused = !in_use.values().any(|ids| ids.contains(id));
+        // Hold the lock until the network is marked as down. Otherwise a task could add a reference
+        // in between, and still find the network up.
+        let task_refs = self.task_refs.lock();
+        let is_unused = !task_refs.values().any(|ids| ids.contains(id));
         if is_unused {
             self.outcomes.send_if_modified(|outcomes| outcomes.remove(id).is_some());
         }

@@ -78,7 +78,9 @@ impl PendingConnections {
         if let Some(previous) = &self.0 {
             current.retain(|connection| previous.contains(connection));
         }
-        self.0.insert(current).is_empty()
+        let is_served = current.is_empty();
+        self.0 = Some(current);
+        is_served
     }
 }
 
@@ -140,9 +142,10 @@ fn has_runnable_thread(pid: i32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return false };
     for thread in threads.flatten() {
         let Ok(stat) = fs::read(thread.path().join("stat")) else { continue };
-        // The state follows the thread's name, which may contain any byte (proc_pid_stat(5)).
-        let fields = stat.rsplit(|byte| *byte == b')').next();
-        if matches!(fields, Some([b' ', b'R' | b'D', ..])) {
+        // The line starts with `PID (NAME) STATE`, and the name may itself contain parentheses
+        // (proc_pid_stat(5)). `R` means running or runnable, and `D` waiting for the disk.
+        let after_name = stat.rsplit(|byte| *byte == b')').next();
+        if matches!(after_name, Some([b' ', b'R' | b'D', ..])) {
             return true;
         }
     }

@@ -53,11 +53,12 @@ pub(super) async fn list_violations(engine: &Engine) -> ListTrustViolationsRespo
 
     let mut response = ListTrustViolationsResponse::default();
     while let Some(result) = results.next().await {
+        let is_list_full = response.violations.len() >= MAX_VIOLATIONS;
         match result {
-            Some(found) if found.is_empty() || response.violations.len() < MAX_VIOLATIONS => {
-                response.violations.extend(found);
-            }
-            _ => response.unchecked += 1,
+            Some(found) if found.is_empty() => {}
+            Some(found) if !is_list_full => response.violations.extend(found),
+            // The check failed, or its violations cannot be listed.
+            Some(_) | None => response.unchecked += 1,
         }
     }
     response

@@ -18,6 +18,8 @@ const UNREACHABLE_PENALTY: Duration = Duration::from_secs(10);
 
 /// Selects the next manager based on the time of the last attempt with each.
 pub struct ManagerPicker {
+    /// Time of the last failed attempt, by address. For a manager that did not respond, it includes
+    /// the penalty and may therefore be in the future.
     last_attempt_at: HashMap<String, Instant>,
     /// Starting position in the list, which spreads the nodes across managers.
     offset: usize,
@@ -33,10 +35,13 @@ impl ManagerPicker {
     pub fn next<'m>(&mut self, managers: &'m [String]) -> Option<&'m String> {
         self.last_attempt_at.retain(|manager, _| managers.contains(manager));
 
-        // There is no offset in an empty list. `None`, for a manager that was never tried, sorts
-        // first.
-        let offset = self.offset.checked_rem(managers.len())?;
-        let (before, after) = managers.split_at(offset);
+        if managers.is_empty() {
+            return None;
+        }
+
+        // Start at the offset, because the first of several equal managers is chosen. One that was
+        // never tried has the key `None`, which sorts before any time.
+        let (before, after) = managers.split_at(self.offset % managers.len());
         after.iter().chain(before).min_by_key(|manager| self.last_attempt_at.get(*manager))
     }
 
@@ -44,8 +49,8 @@ impl ManagerPicker {
     pub fn record_failure(&mut self, manager: &str, status: &Status, now: Instant) {
         // Only transport errors have a source error, so a status without one was sent by the manager.
         let has_responded = status.source().is_none() && status.code() != Code::DeadlineExceeded;
-        let rank = if has_responded { now } else { now + UNREACHABLE_PENALTY };
-        self.last_attempt_at.insert(manager.to_owned(), rank);
+        let attempt_at = if has_responded { now } else { now + UNREACHABLE_PENALTY };
+        self.last_attempt_at.insert(manager.to_owned(), attempt_at);
     }
 
     /// Returns whether to try the next manager immediately after `status`: the connection failed, so the attempt cost
@@ -55,8 +60,12 @@ impl ManagerPicker {
             return false;
         }
 
-        // The penalty puts the attempt time of an unreachable manager in the future.
-        managers.iter().any(|manager| self.last_attempt_at.get(manager).is_none_or(|at| *at <= now))
+        managers.iter().any(|manager| !self.is_penalized(manager, now))
+    }
+
+    /// Returns whether `manager` has recently failed to respond.
+    fn is_penalized(&self, manager: &str, now: Instant) -> bool {
+        self.last_attempt_at.get(manager).is_some_and(|attempt_at| *attempt_at > now)
     }
 }
 

@@ -27,6 +27,7 @@ pub async fn report_statuses(
         let batch = status_queue.take_batch().await;
         let result = match send(client.clone(), session_id, batch.updates()).await {
             Err(rejection) if is_permanent(&rejection) => {
+                // One invalid or oversized status fails the whole call, so find out which it is.
                 send_individually(client.clone(), session_id, batch.updates()).await
             }
             result => result,
@@ -40,6 +41,7 @@ pub async fn report_statuses(
             // The managers are out of disk space, but the session is still valid.
             Err(failure) if failure.code() == Code::Aborted => {
                 status_queue.record_failure(failure.message());
+                // Dropping the batch returns its statuses to the queue.
                 drop(batch);
                 sleep(STORE_RETRY_DELAY).await;
             }

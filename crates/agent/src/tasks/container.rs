@@ -129,6 +129,16 @@ impl Executor for NodeExecutor {
     }
 }
 
+/// Occasion on which a task's sandbox is set up.
+enum SandboxSetup {
+    /// The container is about to be created, in a private user namespace if one is given.
+    Create(Option<UsernsConfig>),
+    /// The sandbox exists, and its networks may have changed.
+    Update,
+    /// A previous daemon created the sandbox, which is restored without waiting for the managers.
+    Resume,
+}
+
 struct ContainerController {
     node: Arc<NodeContext>,
     task: Task,
@@ -166,7 +176,7 @@ impl Controller for ContainerController {
     fn resume(&self) -> BoxFuture<'_, Result<(), StepError>> {
         Box::pin(async move {
             if self.has_sandbox() && !self.is_creation_deferred() {
-                self.ensure_sandbox(true, None).await?;
+                self.ensure_sandbox(SandboxSetup::Resume).await?;
             }
             Ok(())
         })
@@ -178,7 +188,7 @@ impl Controller for ContainerController {
     ) -> BoxFuture<'a, Result<(), StepError>> {
         Box::pin(async move {
             *self.networks.lock() = networks.to_vec();
-            self.ensure_sandbox(false, None).await?;
+            self.ensure_sandbox(SandboxSetup::Update).await?;
             Ok(())
         })
     }
@@ -222,7 +232,8 @@ impl Controller for ContainerController {
                 }
             };
 
-            // Capture the reason first, because health checks fail once the container is stopping.
+            // The container must be stopped if it becomes unhealthy or loses a joined namespace.
+            // Take the reason now, because the stop makes health checks fail with another message.
             let reason = tokio::select! {
                 exit = engine.wait(&container.id) => return Ok(to_exit(&exit?)),
                 () = unhealthy => self.unhealthy_message(),
@@ -332,7 +343,7 @@ impl ContainerController {
     fn find_container(&self) -> Option<ContainerState> {
         let container = self.node.engine.inspect(&self.task.full_name()).ok()?;
         // A standalone container may have the same name.
-        (container.owner() == Owner::Task).then_some(container)
+        if container.owner() == Owner::Task { Some(container) } else { None }
     }
 
     fn require_container(&self) -> Result<ContainerState, StepError> {
@@ -378,8 +389,11 @@ impl ContainerController {
 
     /// Stops the container with its configured hooks, signal and grace period.
     async fn stop(&self, container: &ContainerState) -> Result<(), StepError> {
+        let default_signal = None;
+        let default_grace = None;
+
         // Boxed, because this large future would be part of `wait` for the lifetime of every task.
-        Box::pin(self.node.engine.stop(&container.id, None, None)).await?;
+        Box::pin(self.node.engine.stop(&container.id, default_signal, default_grace)).await?;
         Ok(())
     }
 
@@ -401,12 +415,14 @@ impl ContainerController {
         self.task.spec.iter().flat_map(|spec| &spec.networks).map(|network| network.target.as_str())
     }
 
-    /// Creates or updates the task's sandbox. `resumed` means that a previous daemon created it.
-    async fn ensure_sandbox(
-        &self,
-        resumed: bool,
-        userns: Option<UsernsConfig>,
-    ) -> Result<Sandbox, CreateError> {
+    /// Creates or updates the task's sandbox.
+    async fn ensure_sandbox(&self, setup: SandboxSetup) -> Result<Sandbox, CreateError> {
+        let resumed = matches!(setup, SandboxSetup::Resume);
+        let userns = match setup {
+            SandboxSetup::Create(userns) => userns,
+            SandboxSetup::Update | SandboxSetup::Resume => None,
+        };
+
         let spec = SandboxSpec {
             attachments: self.attachments()?,
             interfaces: self.task.spec.as_deref().map(interfaces).unwrap_or_default(),

@@ -75,7 +75,8 @@ pub trait Controller: Send + Sync + 'static {
     fn host_ports(&self) -> BoxFuture<'_, Vec<PortConfig>>;
     /// Subscribes to progress messages from a slow `prepare` or `start`.
     fn progress(&self) -> watch::Receiver<String> {
-        watch::channel(String::new()).1
+        let (_sender, receiver) = watch::channel(String::new());
+        receiver
     }
     /// Returns whether, as of the latest progress message, the task waits only for a move or restore to be committed.
     fn is_awaiting_volumes(&self) -> bool {

@@ -26,7 +26,7 @@ impl Lease {
     pub fn remaining(&self) -> Option<Duration> {
         let expiry = (*self.0.borrow())?;
         let remaining = expiry.saturating_duration_since(Instant::now());
-        (!remaining.is_zero()).then_some(remaining)
+        if remaining.is_zero() { None } else { Some(remaining) }
     }
 
     /// Forwards each renewal to the shims until canceled.
@@ -36,7 +36,7 @@ impl Lease {
                 () = cancel.cancelled() => return,
                 changed = self.0.changed() => if changed.is_err() { return },
             }
-            self.0.borrow_and_update();
+            self.0.mark_unchanged();
 
             for container in engine.list().into_iter().filter(is_running_singleton) {
                 // Renew concurrently, so that a hung shim does not cause other leases to expire.

@@ -1,5 +1,9 @@
-//! Queue of task statuses for the managers. Only the latest status of each task is kept. A status is written to the task
-//! store, then sent in a batch and retried across sessions until the managers accept or reject it.
+//! Queue of task statuses for the managers. Only the latest status of each task is kept.
+//!
+//! A pushed status is written to the task store and becomes *pending*. The session takes pending
+//! statuses as a [`Batch`], and they are then *in flight*. If the call fails, they become pending
+//! again, unless the task has a newer status. A status is *undelivered* until the managers have
+//! accepted or rejected it, which may take several sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -163,18 +167,29 @@ impl StatusQueue {
     /// Waits until a task has terminated or does not exist on this node.
     pub async fn wait_terminated(&self, task_id: &Id<Task>) {
         let mut changes = self.shared.undelivered.subscribe();
-        while self.is_live(task_id) && changes.changed().await.is_ok() {}
+        while self.is_live(task_id) {
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
     }
 
     fn is_live(&self, task_id: &Id<Task>) -> bool {
         self.shared.tasks.lock().get(task_id).is_some_and(|task| !task.is_terminal())
     }
 
-    /// Waits for `BURST_INTERVAL` or until no task is being prepared. The tasks of a burst then
-    /// share a few commits, and the last one is reported without delay.
+    /// Delays the next batch while tasks are being prepared, for at most `BURST_INTERVAL`. If many
+    /// tasks start together, their statuses then need only a few Raft commits. The wait ends with
+    /// the last preparation, so that it does not delay the last task.
     pub async fn wait_for_burst(&self) {
         let mut changes = self.shared.undelivered.subscribe();
-        let settled = async { while self.is_preparing_any() && changes.changed().await.is_ok() {} };
+        let settled = async {
+            while self.is_preparing_any() {
+                if changes.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
         let _ = timeout(BURST_INTERVAL, settled).await;
     }
 
@@ -247,7 +262,9 @@ impl StatusQueue {
 
         while let Some(next) = pending.first_entry() {
             bytes += next.get().encoded_len();
-            if !updates.is_empty() && (updates.len() == MAX_BATCH_LEN || bytes > MAX_BATCH_BYTES) {
+            // The first status is always taken, so that an oversized one cannot block the queue.
+            let is_full = updates.len() == MAX_BATCH_LEN || bytes > MAX_BATCH_BYTES;
+            if is_full && !updates.is_empty() {
                 break;
             }
             let (task_id, status) = next.remove_entry();

@@ -21,7 +21,8 @@ pub enum Step {
 
 /// Returns the next step from `state` toward `desired`.
 pub fn next_step(state: TaskState, desired: TaskState) -> Step {
-    if state > TaskState::Running {
+    let has_terminated = state > TaskState::Running;
+    if has_terminated {
         return Step::Idle;
     }
     if desired >= TaskState::Shutdown {
@@ -41,8 +42,10 @@ pub fn next_step(state: TaskState, desired: TaskState) -> Step {
 pub fn is_transient(task: &Task, state: TaskState) -> bool {
     match state {
         TaskState::Accepted => true,
-        // The managers publish the task's DNS names in this state, and clustered applications need them to become healthy.
+        // The managers publish the task's DNS names when they learn of this state. A clustered
+        // application needs those names to become healthy, so the report must not be delayed.
         TaskState::Starting if !task.networks.is_empty() => false,
+        // `Ready` and `Starting` are transient if the task may start right away.
         _ => next_step(state, task.desired_state()) == Step::Start,
     }
 }

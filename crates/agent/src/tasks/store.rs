@@ -40,7 +40,9 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     changes: Changes,
+    /// Whether the thread is writing changes that it has taken out of `changes`.
     writing: bool,
+    /// Whether the store was dropped, so that the thread must exit after the last change.
     closed: bool,
 }
 
@@ -50,6 +52,14 @@ type Changes = BTreeMap<IdBuf<Task>, RecordChange>;
 enum RecordChange {
     Write(Vec<u8>),
     Delete,
+}
+
+/// Result of an attempt to apply a change.
+#[derive(PartialEq, Eq)]
+enum Attempt {
+    /// The change was applied, or failed in a way that a retry would not fix.
+    Done,
+    DiskFull,
 }
 
 impl TaskStore {
@@ -173,14 +183,14 @@ impl Shared {
             write_each(changes, |task_id, change| match self.write_one(task_id, change) {
                 Err(error) if is_full(&error) => {
                     disk_full = Some(error);
-                    false
+                    Attempt::DiskFull
                 }
                 Err(error) => {
                     // The task keeps running, but the next daemon will have no record of it.
                     tracing::warn!(task = %task_id, %error, "failed to write task record");
-                    true
+                    Attempt::Done
                 }
-                Ok(()) => true,
+                Ok(()) => Attempt::Done,
             });
 
         if let Some(error) = disk_full {
@@ -204,18 +214,18 @@ impl Shared {
     }
 }
 
-/// Calls `write` for each change and returns the changes for which it returned `false`. Deletions are applied first,
-/// because they free space.
+/// Calls `write` for each change and returns those that must be retried. Deletions are applied
+/// first, because they free space.
 fn write_each(
     changes: Changes,
-    mut write: impl FnMut(&Id<Task>, &RecordChange) -> bool,
+    mut write: impl FnMut(&Id<Task>, &RecordChange) -> Attempt,
 ) -> Changes {
     let (deletions, writes): (Changes, Changes) =
         changes.into_iter().partition(|(_, change)| matches!(change, RecordChange::Delete));
 
     let mut remaining = Changes::new();
     for (task_id, change) in deletions.into_iter().chain(writes) {
-        if !write(&task_id, &change) {
+        if write(&task_id, &change) == Attempt::DiskFull {
             remaining.insert(task_id, change);
         }
     }
@@ -328,7 +338,7 @@ mod tests {
         let mut attempted = Vec::new();
         let remaining = write_each(changes.into(), |id, _| {
             attempted.push(id.to_string());
-            id != Id::new("t1")
+            if id == Id::new("t1") { Attempt::DiskFull } else { Attempt::Done }
         });
         assert_eq!(attempted, ["t2", "t1", "t3"]);
         assert_eq!(remaining.into_keys().collect::<Vec<_>>(), [Id::new("t1")]);

@@ -1,5 +1,14 @@
-//! Task actor. Drives the task's controller through its states and reports its status. When the task is unassigned
-//! from this node, the actor removes the container and exits. Restarts are handled by the managers.
+//! Task actor. Drives the task's controller through its states and reports its status. When the
+//! task is unassigned from this node, the actor removes the container and exits. Restarts are
+//! handled by the managers.
+//!
+//! A task moves through `Accepted`, `Preparing`, `Ready`, `Starting` and `Running` to a terminal
+//! state, and never moves back. The managers set the *desired* state, and only the actor changes
+//! the actual one. Three events interrupt a step:
+//!
+//! - a command that stops or removes the task, or changes its networks;
+//! - a shutdown of the host, for which the task stops as soon as the [`ShutdownGate`] releases it;
+//! - a stop of the daemon, which leaves the container running for the next daemon to resume.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -44,6 +53,8 @@ pub struct TaskActor {
     status: TaskStatus,
     controller: Arc<dyn Controller>,
     commands: watch::Receiver<TaskCommand>,
+    /// Whether the last command that was applied is [`TaskCommand::Remove`].
+    is_removal_requested: bool,
     status_queue: StatusQueue,
     /// Time at which `status` must be reported, if it has not been reported yet.
     report_at: Option<Instant>,
@@ -84,6 +95,7 @@ impl TaskActor {
             status,
             controller,
             commands,
+            is_removal_requested: false,
             status_queue,
             report_at: None,
             cancel,
@@ -105,13 +117,15 @@ impl TaskActor {
         self.resume().await;
 
         loop {
-            if self.apply_latest_command() {
+            self.apply_latest_command();
+            if self.is_removal_requested {
                 self.remove().await;
                 return true;
             }
 
             match next_step(self.status.state(), self.task.desired_state()) {
-                // A new task is left unchanged. If it ended, managers that missed the shutdown would replace it in a loop.
+                // Do not accept a task during a host shutdown. It would end at once, and managers
+                // that have missed the shutdown would assign one replacement after another.
                 Step::Accept if self.gate.has_begun() => self.idle().await,
                 _ if self.must_stop_for_host() => self.stop_for_host().await,
                 Step::Accept => self.transition(TaskState::Accepted, "accepted").await,
@@ -122,7 +136,7 @@ impl TaskActor {
                 Step::Idle => self.idle().await,
             }
 
-            if self.cancel.is_cancelled() || self.commands.has_changed().is_err() {
+            if self.is_daemon_stopping() {
                 if self.report_at.is_some() {
                     self.report();
                 }
@@ -146,6 +160,11 @@ impl TaskActor {
         (TaskState::Accepted..=TaskState::Running).contains(&self.status.state())
     }
 
+    /// Returns whether the actor was canceled, or the worker that sends its commands has exited.
+    fn is_daemon_stopping(&self) -> bool {
+        self.cancel.is_cancelled() || self.commands.has_changed().is_err()
+    }
+
     fn must_stop_for_host(&self) -> bool {
         self.is_active() && self.gate.is_released(self.task.id())
     }
@@ -157,7 +176,8 @@ impl TaskActor {
         self.report();
 
         let stop = async {
-            // The drain covers only the changes that the managers have already stored.
+            // Other nodes stop routing to the task only after the managers have stored the
+            // `stopping` flag. A drain that began earlier would not wait for that.
             let delivered = self.status_queue.wait_delivered(self.task.id());
             let _ = tokio::time::timeout(STOPPING_REPORT_TIMEOUT, delivered).await;
             self.controller.shutdown().await?;
@@ -173,8 +193,10 @@ impl TaskActor {
 
     /// Restores the task after a daemon restart.
     async fn resume(&mut self) {
-        // A host shutdown was interrupted, so the task returns to load balancing.
-        if std::mem::take(&mut self.status.stopping) {
+        // If the previous daemon began a host shutdown that did not complete, the task is still
+        // marked as stopping. Clear the mark, so that it returns to load balancing.
+        if self.status.stopping {
+            self.status.stopping = false;
             self.report();
         }
 
@@ -196,15 +218,20 @@ impl TaskActor {
 
     /// Returns whether the task or the daemon is stopping.
     fn should_stop(&mut self) -> bool {
-        self.cancel.is_cancelled()
-            || self.commands.has_changed().is_err()
-            || self.must_stop_for_host()
-            || self.apply_latest_command()
-            || self.task.desired_state() >= TaskState::Shutdown
+        if self.is_daemon_stopping() || self.must_stop_for_host() {
+            return true;
+        }
+
+        self.apply_latest_command();
+        self.is_stop_requested()
     }
 
-    /// Applies the latest command. Returns `true` if the task must be removed.
-    fn apply_latest_command(&mut self) -> bool {
+    /// Returns whether the managers have stopped or unassigned the task.
+    fn is_stop_requested(&self) -> bool {
+        self.is_removal_requested || self.task.desired_state() >= TaskState::Shutdown
+    }
+
+    fn apply_latest_command(&mut self) {
         match &*self.commands.borrow_and_update() {
             TaskCommand::Run(task) => {
                 // Desired states only move forward.
@@ -212,9 +239,9 @@ impl TaskActor {
                     self.task.desired_state = task.desired_state;
                 }
                 self.task.networks.clone_from(&task.networks);
-                false
+                self.is_removal_requested = false;
             }
-            TaskCommand::Remove => true,
+            TaskCommand::Remove => self.is_removal_requested = true,
         }
     }
 
@@ -225,7 +252,8 @@ impl TaskActor {
         match self.run_with_retries(|| controller.prepare()).await {
             Some(Ok(())) => self.transition(TaskState::Ready, "prepared").await,
             Some(Err(error)) => {
-                // A previous daemon may have started the container without storing the transient states.
+                // A previous daemon may have started the container, and exited before it stored a
+                // state later than `Preparing`. That container must not outlive the failed task.
                 self.stop_container().await;
                 self.fail(error.to_string()).await;
             }
@@ -265,6 +293,7 @@ impl TaskActor {
                 Some(Event::Exited(result)) => break result,
                 Some(Event::Attached(result)) => self.handle_attach_result(result).await,
                 None if self.should_stop() => return,
+                // The networks have changed, and the next iteration attaches them.
                 None => {}
             }
         };
@@ -395,9 +424,11 @@ impl TaskActor {
                 () = gate.wait_released(&id) => return None,
                 Ok(()) = self.progress.changed() => self.report_progress().await,
                 changed = self.commands.changed() => {
-                    let removed = changed.is_err() || self.apply_latest_command();
-                    let is_stopping = removed || self.task.desired_state() >= TaskState::Shutdown;
-                    if is_stopping || self.networks_changed() {
+                    let is_worker_gone = changed.is_err();
+                    if !is_worker_gone {
+                        self.apply_latest_command();
+                    }
+                    if is_worker_gone || self.is_stop_requested() || self.networks_changed() {
                         // The main loop must also observe the command.
                         self.commands.mark_changed();
                         return None;
@@ -415,7 +446,9 @@ impl TaskActor {
         }
 
         // The flags change only together with the message, so `set_message` reports them too.
-        self.status.post_start_pending &= self.controller.is_post_start_pending();
+        if !self.controller.is_post_start_pending() {
+            self.status.post_start_pending = false;
+        }
         self.status.awaiting_volumes = self.controller.is_awaiting_volumes();
 
         // A task with a static address may create its container while starting.
@@ -482,6 +515,7 @@ impl TaskActor {
             );
         }
 
+        // A state that the task usually leaves at once is reported only if it lasts.
         if is_transient(&self.task, state) {
             self.status_queue.record(&self.task, self.status.clone());
             self.report_at.get_or_insert_with(|| Instant::now() + TRANSIENT_REPORT_DELAY);

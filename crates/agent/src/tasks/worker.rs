@@ -92,11 +92,7 @@ impl Worker {
 
         for (id, commands) in &self.commands {
             if !assignments.tasks.contains_key(id) {
-                commands.send_if_modified(|command| {
-                    let is_new = !matches!(command, TaskCommand::Remove);
-                    *command = TaskCommand::Remove;
-                    is_new
-                });
+                commands.send_if_modified(request_removal);
             }
         }
     }
@@ -129,6 +125,16 @@ impl Worker {
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }
+}
+
+/// Replaces the command with a removal. Returns whether it was updated.
+fn request_removal(command: &mut TaskCommand) -> bool {
+    if matches!(command, TaskCommand::Remove) {
+        return false;
+    }
+
+    *command = TaskCommand::Remove;
+    true
 }
 
 /// Updates the command if the task's desired state or networks have changed. Returns whether it was updated.

@@ -43,7 +43,8 @@ impl HostUsage {
         let space = DiskSpace::measure(dir).ok();
         let disk_total = space.as_ref().map_or(0, |space| space.total_bytes);
 
-        // The main thread is always in the host network namespace.
+        // `read_traffic` reads the network namespace of a thread. Other threads may have entered a
+        // sandbox, so pass the ID of the main thread, which is always in the host's namespace.
         let interfaces = read_traffic(std::process::id().cast_signed());
         let mut rx_bytes = 0;
         let mut tx_bytes = 0;
@@ -77,8 +78,8 @@ fn parse_busy_time(stat: &str) -> Duration {
 /// Parses a field such as `MemTotal:  1024 kB` and returns its value in bytes.
 fn meminfo_bytes(meminfo: &str, name: &str) -> u64 {
     let line = meminfo.lines().find_map(|line| line.strip_prefix(name));
-    let number = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    number.unwrap_or(0) << 10
+    let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    kibibytes.unwrap_or(0).saturating_mul(1024)
 }
 
 fn is_external(interface: &str) -> bool {

@@ -14,7 +14,7 @@ use swarm_volume::worker::Worker;
 use tokio::time::timeout;
 
 use super::context::RepositoryAccess;
-use super::operation::{Operation, failure};
+use super::operation::{Operation, failure, ignore_progress};
 use super::plan::current_copy;
 use super::repository::to_backup;
 
@@ -52,7 +52,7 @@ struct PruneError(#[from] JobError);
 pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>, JobError> {
     let source = operation.current_data_dir().await?;
     let (repository, mut access) = operation.open_repository().await?;
-    operation.run_step(&Job::Prepare { repository: repository.clone() }).await?;
+    operation.run_without_progress(&Job::Prepare { repository: repository.clone() }).await?;
 
     let (consistency, clone) = make_consistent(operation, &source).await?;
     let job = Job::Backup {
@@ -61,7 +61,7 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
         hostname: operation.volume.hostname.clone(),
         consistency: consistency.name().to_owned(),
     };
-    operation.report_backup(to_backup(operation.run_job(&job).await?));
+    operation.report_backup(to_backup(operation.run_snapshot_job(&job).await?));
     drop(clone);
 
     let previous_error = access.prune_error.take();
@@ -69,7 +69,9 @@ pub async fn run(operation: &Operation) -> Result<Option<BoxFuture<'static, ()>>
     if let Some(retention) = &operation.spec.retention {
         let prune = prune(operation, repository, retention);
         if operation.is_finalizing() {
-            // The operation ends before the pruning does, so the next backup reports the error.
+            // The tasks stay stopped until the operation ends, so the pruning runs afterwards. Its
+            // error then has no operation to be reported in, and is left for the next backup.
+            // Likewise, this backup reports the error that the previous one has left.
             match previous_error {
                 Some(error) => operation.report_warning(&error),
                 None => operation.clear_warning(),
@@ -137,16 +139,22 @@ fn dump_container(operation: &Operation) -> Option<ContainerState> {
     users.into_iter().max_by_key(|user| dump_rank(operation, user))
 }
 
-/// Ranks a container by its best mount of the volume: whether that declares the `before` command,
-/// and whether it is writable.
-fn dump_rank(operation: &Operation, container: &ContainerState) -> Option<(bool, bool)> {
+/// Suitability of a mount for the `before` command. Fields are compared in order, and `true` wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DumpRank {
+    declares_command: bool,
+    is_writable: bool,
+}
+
+/// Ranks a container by its best mount of the volume.
+fn dump_rank(operation: &Operation, container: &ContainerState) -> Option<DumpRank> {
     let mut best = None;
     for mount in &container.spec().mounts {
         if let MountKind::Volume { name, labels, read_only, .. } = &mount.kind
             && name == operation.name()
         {
             let declares_command = labels.values().any(|value| *value == operation.spec.before);
-            best = best.max(Some((declares_command, !read_only)));
+            best = best.max(Some(DumpRank { declares_command, is_writable: !read_only }));
         }
     }
     best
@@ -200,7 +208,7 @@ async fn clone_paused(
     let job = Job::Reflink { source: source.to_owned(), destination: clone.path() };
 
     let pause = engine.pause_volume_users(operation.name()).await.map_err(failure)?;
-    let cloned = timeout(PAUSE_TIMEOUT, operation.run_step(&job)).await;
+    let cloned = timeout(PAUSE_TIMEOUT, operation.run_without_progress(&job)).await;
     cloned.map_err(|_| failure(format!("timed out after {PAUSE_TIMEOUT:?}")))??;
 
     if !pause.is_intact() {
@@ -221,7 +229,7 @@ fn prune(
     let program = operation.context.program.clone();
 
     async move {
-        Worker::start(&program, &job).await?.wait(|_, _| {}).await?;
+        Worker::start(&program, &job).await?.wait(ignore_progress).await?;
         Ok(())
     }
 }

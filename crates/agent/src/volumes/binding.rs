@@ -12,6 +12,13 @@ use super::context::Context;
 /// Interval between checks without any notification, which recovers from I/O errors.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The status of a task that waits for a volume.
+pub struct Waiting {
+    pub message: String,
+    /// Whether the task waits only for moves or restores to be committed.
+    pub is_awaiting_commit: bool,
+}
+
 /// Reason that a task cannot use a copy yet.
 #[derive(Debug, PartialEq, Eq)]
 enum Wait {
@@ -44,11 +51,7 @@ fn bound_copy(binding: &VolumeBinding) -> CopyId {
 }
 
 /// Waits until all `bindings` are usable. See [`super::Volumes::wait_for`].
-pub async fn wait(
-    context: &Context,
-    bindings: &[VolumeBinding],
-    mut on_wait: impl FnMut(String, bool),
-) {
+pub async fn wait(context: &Context, bindings: &[VolumeBinding], mut on_wait: impl FnMut(Waiting)) {
     let mut assignments = context.assignments.clone();
     let mut changes = context.engine.volumes().subscribe_changes();
     let mut errors = context.errors.subscribe();
@@ -61,8 +64,8 @@ pub async fn wait(
 
         match waits.into_iter().min_by_key(Wait::rank) {
             None => return,
-            Some(Wait::Blocked(message)) => on_wait(message, false),
-            Some(Wait::Commit(message)) => on_wait(message, true),
+            Some(Wait::Blocked(message)) => on_wait(Waiting { message, is_awaiting_commit: false }),
+            Some(Wait::Commit(message)) => on_wait(Waiting { message, is_awaiting_commit: true }),
             Some(Wait::Activation) => {}
         }
 
@@ -89,16 +92,20 @@ async fn check(context: &Context, binding: &VolumeBinding) -> Option<Wait> {
     }
 
     let Err(error) = access else { return None };
+
+    // The copy may have been deleted from the disk, which only a pass of the reconciler detects.
     context.rescan.notify_one();
     if let Some(reconcile_error) = context.errors.borrow().get(&Some(name.clone())) {
         return Some(Wait::Blocked(format!("waiting for volume {name}: {reconcile_error}")));
     }
 
-    let is_expected = volume.is_some_and(|volume| {
+    let will_be_activated = volume.is_some_and(|volume| {
         volume.node_id() == Some(&context.node_id) && volume.condition() != VolumeCondition::Missing
     });
     Some(match error {
-        EngineError::WrongCopy(_) | EngineError::VolumeFenced(_) if is_expected => Wait::Activation,
+        EngineError::WrongCopy(_) | EngineError::VolumeFenced(_) if will_be_activated => {
+            Wait::Activation
+        }
         EngineError::WrongCopy(_) if volume.is_some() => Wait::Blocked(format!(
             "volume {name} is missing on this node: run 'swarmctl volume restore {name}' or \
              'swarmctl volume abandon {name}'"
@@ -120,6 +127,7 @@ fn check_assignment(volume: &Volume, binding: &VolumeBinding) -> Option<Wait> {
         return Some(Wait::Blocked(format!("waiting for the {noun} of volume {name}")));
     }
 
+    // The task is bound to another generation: one that an operation is creating, or an old one.
     let creator = operation.filter(|operation| operation.generation == binding.generation);
     Some(match creator.map(|operation| operation.kind()) {
         Some(VolumeOperationKind::Move) => {

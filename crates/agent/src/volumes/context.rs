@@ -91,7 +91,8 @@ impl Context {
             let mut locks = self.repositories.lock();
             // Keep the locks that are in use, and those with an error that is yet to be reported.
             locks.retain(|_, lock| {
-                Arc::strong_count(lock) > 1 || lock.try_lock().is_ok_and(|error| error.is_some())
+                let is_in_use = Arc::strong_count(lock) > 1;
+                is_in_use || lock.try_lock().is_ok_and(|prune_error| prune_error.is_some())
             });
             let url = swarm_spec::backup::repository_url(&repository.url, &repository.path);
             locks.entry(url).or_default().clone()

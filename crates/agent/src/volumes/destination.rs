@@ -28,12 +28,13 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Receives the volume until the staged copy is complete.
 pub async fn run(operation: &Operation) -> Result<(), JobError> {
-    let staged = operation.stage().await?;
+    let staged = operation.open_new_copy().await?;
     if !staged.is_sealed {
         operation.check_replaceable().await?;
         receive_with_retries(operation, &staged.data_dir).await?;
+        // A container may have started on the local volume during the transfer.
         operation.check_replaceable().await?;
-        operation.seal().await?;
+        operation.seal_new_copy().await?;
     }
 
     operation.clear_warning();
@@ -45,11 +46,13 @@ async fn receive_with_retries(operation: &Operation, dir: &Path) -> Result<(), J
     let min_free_bytes = min_free_bytes(dir).await?;
     let job = Job::Receive { destination: dir.to_owned(), min_free_bytes };
 
-    // The permit is released on convergence, because volumes that move together wait for each other. Stopped tasks never
-    // wait for a permit.
+    // The permit limits only the bulk of the copying, and is released once the destination has
+    // caught up with the source. Volumes that move together finalize together, so one that kept its
+    // permit could wait forever for another that has none. If the tasks are already being stopped,
+    // the transfer starts without a permit, so as not to extend their downtime.
     let mut permit = tokio::select! {
         permit = operation.context.transfer_permits.acquire() => permit.ok(),
-        () = operation.wait_for_phase(Some(swarm_api::VolumePhase::Finalizing)) => None,
+        () = operation.wait_until_finalizing() => None,
     };
 
     let mut backoff = BACKOFF.delays().take(MAX_RETRIES);
@@ -76,7 +79,8 @@ async fn receive(
     permit: &mut Option<SemaphorePermit<'_>>,
 ) -> Result<(), JobError> {
     let (mut worker, socket) = Worker::start_transfer(&operation.context.program, job).await?;
-    // The socket stays open until the process is killed, so that it cannot report an interruption in place of the cause.
+    // The halves are declared here, so that the socket stays open until the process is killed. If a
+    // failed connection closed it, the process would report an interruption and hide the cause.
     let (reader, mut writer) = socket.into_split();
 
     let events = async {

@@ -50,10 +50,13 @@ impl Entry {
             Err(error) => tracing::debug!(%error, "failed to measure volume"),
         }
 
+        // Measuring all volumes may take only a small share of the time, so slow measurements
+        // extend the interval.
         self.interval = Backoff::new(MIN_INTERVAL, MAX_INTERVAL).after(self.interval);
         let others = total.saturating_sub(self.duration);
         self.duration = start.elapsed();
-        self.due_at = Instant::now() + self.interval.max((others + self.duration) * IDLE_FACTOR);
+        let min_idle_time = (others + self.duration) * IDLE_FACTOR;
+        self.due_at = Instant::now() + self.interval.max(min_idle_time);
     }
 
     fn to_local_volume(&self) -> LocalVolume {
@@ -104,7 +107,8 @@ pub async fn run(context: &Context) {
         let total: Duration = local.iter().map(|entry| entry.duration).sum();
         // Include the volumes that are almost due, so that one report covers them.
         for entry in local {
-            if entry.due_at <= start + entry.interval / 4 && start.elapsed() < MAX_MEASURING_TIME {
+            let is_almost_due = entry.due_at <= start + entry.interval / 4;
+            if is_almost_due && start.elapsed() < MAX_MEASURING_TIME {
                 entry.measure(store, total).await;
             }
         }
@@ -132,6 +136,15 @@ async fn refresh(
 
 fn publish(context: &Context, entries: &BTreeMap<String, Entry>) {
     let volumes = entries.values().map(Entry::to_local_volume).collect();
-    let sizes = entries.values().filter_map(|entry| entry.volume.copy.clone().zip(entry.size));
-    context.reports.set_inventory(volumes, sizes.collect());
+
+    let mut sizes = BTreeMap::new();
+    for entry in entries.values() {
+        if let Some(copy) = &entry.volume.copy
+            && let Some(size) = entry.size
+        {
+            sizes.insert(copy.clone(), size);
+        }
+    }
+
+    context.reports.set_inventory(volumes, sizes);
 }

@@ -1,4 +1,16 @@
-//! An operation in which this node participates, and the steps that all kinds of operations share.
+//! An operation (move, backup, restore or verification) in which this node participates, and the
+//! steps that all kinds of operations share.
+//!
+//! The leader sets the operation's *phase*, and the node reports its progress as a *stage*:
+//!
+//! 1. In the phase `Preparing`, the node does the work that is possible while tasks are running. If
+//!    it cannot finish that way, it reports the stage `AwaitingStop`.
+//! 2. The leader then sets the phase `Finalizing`, and stops the volume's tasks. Once they have
+//!    exited, the node *fences* the current copy, so that no container can start to write to it.
+//! 3. The node reports `Finished` or `Failed`, and the leader ends the operation.
+//!
+//! A move or restore writes a *new copy* of the volume, which containers cannot use yet. The node
+//! *seals* that copy when it is complete, and the reconciler activates it after the commit.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -77,8 +89,18 @@ impl Operation {
         self.phase_in(&self.context.assignments.borrow()) == Some(VolumePhase::Finalizing)
     }
 
-    /// Waits until the operation is in `phase`, or has ended if that is `None`. Never returns after the agent has stopped.
-    pub async fn wait_for_phase(&self, phase: Option<VolumePhase>) {
+    /// Waits until the managers have begun to stop the volume's tasks.
+    pub async fn wait_until_finalizing(&self) {
+        self.wait_for_phase(Some(VolumePhase::Finalizing)).await;
+    }
+
+    /// Waits until the operation is no longer assigned to this node.
+    pub async fn wait_until_ended(&self) {
+        self.wait_for_phase(None).await;
+    }
+
+    /// Waits until `phase_in` returns `phase`. Never returns after the agent has stopped.
+    async fn wait_for_phase(&self, phase: Option<VolumePhase>) {
         let mut assignments = self.context.assignments.clone();
         if assignments.wait_for(|assignments| self.phase_in(assignments) == phase).await.is_err() {
             std::future::pending::<()>().await;
@@ -128,12 +150,14 @@ impl Operation {
     }
 
     /// Runs a job without reporting its progress.
-    pub async fn run_step(&self, job: &Job) -> Result<(), JobError> {
-        Worker::start(&self.context.program, job).await?.wait(|_, _| {}).await.map(drop)
+    pub async fn run_without_progress(&self, job: &Job) -> Result<(), JobError> {
+        let worker = Worker::start(&self.context.program, job).await?;
+        worker.wait(ignore_progress).await?;
+        Ok(())
     }
 
     /// Runs a job that creates or restores one snapshot, and reports its progress.
-    pub async fn run_job(&self, job: &Job) -> Result<Snapshot, JobError> {
+    pub async fn run_snapshot_job(&self, job: &Job) -> Result<Snapshot, JobError> {
         let worker = Worker::start(&self.context.program, job).await?;
         let snapshots = worker.wait(|done, total| self.report_bytes(done, total)).await?;
         snapshots.into_iter().next().ok_or_else(|| failure("the job did not return a snapshot"))
@@ -163,30 +187,34 @@ impl Operation {
         }
     }
 
-    fn new_copy(&self) -> CopyId {
+    fn new_copy_id(&self) -> CopyId {
         CopyId { volume_id: self.volume.id.clone(), generation: self.spec.generation }
     }
 
-    /// Returns the staging directory of the generation that the operation creates.
-    pub async fn stage(&self) -> Result<StagedCopy, JobError> {
-        self.context.engine.volumes().stage(&self.new_copy(), &self.spec.id).await.map_err(failure)
+    /// Creates the directory of the new copy, or returns the one that an earlier attempt has left.
+    pub async fn open_new_copy(&self) -> Result<StagedCopy, JobError> {
+        let store = self.context.engine.volumes();
+        store.stage(&self.new_copy_id(), &self.spec.id).await.map_err(failure)
     }
 
-    /// Deletes the staging directory.
-    pub async fn unstage(&self) -> Result<(), JobError> {
-        self.context.engine.volumes().delete_copy(&self.new_copy()).await.map_err(failure)
+    pub async fn delete_new_copy(&self) -> Result<(), JobError> {
+        self.context.engine.volumes().delete_copy(&self.new_copy_id()).await.map_err(failure)
     }
 
-    /// Marks the staged copy as complete.
-    pub async fn seal(&self) -> Result<(), JobError> {
+    /// Marks the new copy as complete.
+    pub async fn seal_new_copy(&self) -> Result<(), JobError> {
         let store = self.context.engine.volumes();
         let labels = self.volume.labels().cloned().unwrap_or_default();
-        store.seal(&self.new_copy(), &self.spec.id, self.name(), labels).await.map_err(failure)
+        store.seal(&self.new_copy_id(), &self.spec.id, self.name(), labels).await.map_err(failure)
     }
 
     /// Fails if a standalone container uses the local volume of this name. The managers do not stop such containers.
     pub fn check_no_standalone_users(&self) -> Result<(), JobError> {
-        self.check_users(|container| container.owner() == Owner::Task)
+        let users = self.context.engine.running_containers_using(self.name());
+        match users.iter().find(|user| user.owner() != Owner::Task) {
+            Some(standalone) => Err(self.in_use_error(standalone)),
+            None => Ok(()),
+        }
     }
 
     /// Fails if a running container or a plugin would prevent the new copy from replacing the local volume of this name.
@@ -205,8 +233,13 @@ impl Operation {
             return self.check_no_standalone_users();
         }
 
+        // Otherwise, a local volume of this name is unrelated, and the operation stops none of its
+        // containers. Only tasks that are already stopping will release it.
         self.wait_for_stopping_tasks().await;
-        self.check_users(|_| false)
+        match self.context.engine.running_containers_using(self.name()).first() {
+            Some(user) => Err(self.in_use_error(user)),
+            None => Ok(()),
+        }
     }
 
     /// Waits, for a limited time, until the tasks that use the local volume and are assigned to stop have exited.
@@ -225,18 +258,15 @@ impl Operation {
         }
     }
 
-    fn check_users(&self, is_allowed: fn(&ContainerState) -> bool) -> Result<(), JobError> {
-        let users = self.context.engine.running_containers_using(self.name());
-        let Some(user) = users.iter().find(|user| !is_allowed(user)) else { return Ok(()) };
-
+    fn in_use_error(&self, user: &ContainerState) -> JobError {
         let volume = self.name();
         let container = &user.name;
-        Err(failure(format!("volume {volume} is in use by container {container}: stop it first")))
+        failure(format!("volume {volume} is in use by container {container}: stop it first"))
     }
 
     /// Waits until the managers have stopped the volume's tasks, and fences the current copy.
     pub async fn fence_when_stopped(&self) -> Result<(), JobError> {
-        self.wait_for_phase(Some(VolumePhase::Finalizing)).await;
+        self.wait_until_finalizing().await;
 
         let engine = &self.context.engine;
         let id = current_copy(&self.volume);
@@ -254,7 +284,9 @@ impl Operation {
                 continue;
             }
 
-            // None is left, or the time is up, in which case the fence returns the error.
+            // Either no container is running, or the time is up and fencing reports the one that
+            // is. Fencing can also fail briefly while a container is being created, or while the
+            // fence of an earlier operation is being lifted.
             match engine.fence_volume(self.name(), &id, &self.spec.id).await {
                 Err(EngineError::VolumeInUse { .. } | EngineError::VolumeFenced(_))
                     if start.elapsed() < limit =>
@@ -266,6 +298,9 @@ impl Operation {
         }
     }
 }
+
+/// Progress callback for a job whose progress is not reported.
+pub fn ignore_progress(_done_bytes: u64, _total_bytes: u64) {}
 
 /// Returns the time within which the containers must exit after their tasks were instructed to stop.
 fn stop_timeout(users: &[ContainerState]) -> Duration {
@@ -281,7 +316,8 @@ pub async fn min_free_bytes(dir: &Path) -> Result<u64, JobError> {
     let space = space.map_err(failure)?;
     let space = space.map_err(|error| failure(format!("failed to measure disk space: {error}")))?;
 
-    // Search for the threshold, considering only bytes and not inodes.
+    // `DiskSpace` does not expose its thresholds, so try increasing amounts of free space until the
+    // level is acceptable. Without an inode count, the level depends only on the bytes.
     for free_bytes in (0..space.total_bytes).step_by(FREE_SPACE_STEP) {
         let candidate = DiskSpace { free_bytes, total_inodes: 0, ..space.clone() };
         if candidate.level() < Level::Critical {

@@ -1,4 +1,13 @@
 //! Computes the changes to this node's copies from its assignments and its disk. Performs no I/O.
+//!
+//! A *copy* is one generation of a volume's data on one node. On the disk, it is:
+//!
+//! - *staged* while an operation writes it, and *sealed* once it is complete;
+//! - *active* if containers can mount it. It is then the local volume of that name, and has a
+//!   *stamp* that records its volume ID and generation;
+//! - *retired* if it was active, and its data is kept until the managers let it expire.
+//!
+//! The managers know one *current* copy of each volume, and list the earlier ones as *retained*.
 
 use std::collections::BTreeMap;
 
@@ -89,11 +98,10 @@ pub fn plan(node_id: &Id<Node>, volumes: &BTreeMap<&Id<Volume>, &Volume>, copies
     let mut planner = Planner { node_id, volumes, copies, plan: Plan::default() };
 
     planner.plan_active_copies();
-    for volume in volumes
-        .values()
-        .filter(|volume| volume.node_id() == Some(node_id) && !volume.pending_delete)
-    {
-        planner.plan_current_copy(volume);
+    for volume in volumes.values() {
+        if volume.node_id() == Some(node_id) && !volume.pending_delete {
+            planner.plan_current_copy(volume);
+        }
     }
     planner.plan_deletions();
 
@@ -118,11 +126,15 @@ impl Planner<'_> {
             }
 
             let Some(fence) = &copy.fence else { continue };
-            // A copy that the managers do not know is an ordinary volume.
-            let can_lift = volume.is_none_or(|volume| {
-                self.is_current(volume, &copy.id)
-                    && volume.operation.as_ref().is_none_or(|operation| operation.id != *fence)
-            });
+            let can_lift = match volume {
+                Some(volume) => {
+                    let operation = volume.operation.as_ref();
+                    let is_in_progress = operation.is_some_and(|operation| operation.id == *fence);
+                    self.is_current(volume, &copy.id) && !is_in_progress
+                }
+                // A copy that the managers do not know is an ordinary volume.
+                None => true,
+            };
             if can_lift {
                 self.plan
                     .actions
@@ -143,19 +155,19 @@ impl Planner<'_> {
 
         // Another copy may occupy the name. It is replaced only if this pass retires it or the
         // managers do not know it. Any other one, such as a newer generation, is never replaced.
-        let mut is_free = true;
+        let mut is_name_free = true;
         let mut unknown_stamp = None;
         if let Some(stamp) = stamp {
             match self.volume_of(&name, stamp) {
-                Some(owner) => is_free = self.is_outdated(owner, stamp),
+                Some(owner) => is_name_free = self.is_outdated(owner, stamp),
                 None => unknown_stamp = Some(stamp.clone()),
             }
         }
 
-        let is_sealed = self.copies.staged.get(&id) == Some(&true);
-        if is_free && is_sealed {
+        let is_sealed = self.copies.staged.get(&id).is_some_and(|&is_sealed| is_sealed);
+        if is_name_free && is_sealed {
             self.plan.actions.push(Action::Promote { name, id });
-        } else if is_free && volume.condition() == VolumeCondition::New {
+        } else if is_name_free && volume.condition() == VolumeCondition::New {
             let labels = volume.labels().cloned().unwrap_or_default();
             self.plan.actions.push(if id.generation == FIRST_GENERATION {
                 Action::Adopt { name, id, previous: unknown_stamp, labels }
@@ -215,6 +227,8 @@ impl Planner<'_> {
             .any(|copy| copy.node_id() == self.node_id && copy.generation == id.generation)
     }
 
+    /// Returns whether another copy has replaced `id`. A copy that is newer than the assignment is
+    /// not outdated, unless the managers list it as retained.
     fn is_outdated(&self, volume: &Volume, id: &CopyId) -> bool {
         !self.is_current(volume, id)
             && (id.generation < volume.generation || self.is_retained(volume, id))

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use swarm_api::{Volume, VolumeAssignment, VolumeOperationKind};
 use swarm_engine::volume::CopyId;
@@ -31,6 +30,13 @@ const ABANDON_OPERATION_ID: &str = "abandon";
 /// Work that continues after its operation has ended.
 type FollowUp = BoxFuture<'static, ()>;
 
+/// The pending repetition of a failed pass.
+struct Retry {
+    /// Container events since the start of that pass. An exit may have released a volume.
+    events: broadcast::Receiver<ContainerEvent>,
+    deadline: Instant,
+}
+
 /// Reconciles the node's copies with its assignments, and owns the jobs of its operations.
 pub struct Reconciler {
     context: Arc<Context>,
@@ -51,7 +57,7 @@ impl Reconciler {
 
         // The assignments of the last pass. Setting this to `None` forces another pass.
         let mut applied: Option<ById<Volume, VolumeAssignment>> = None;
-        let mut retry = None;
+        let mut retry: Option<Retry> = None;
         let mut rescans = interval_at(Instant::now() + RESCAN_INTERVAL, RESCAN_INTERVAL);
 
         loop {
@@ -63,7 +69,11 @@ impl Reconciler {
                 // retry.
                 let events = self.context.engine.subscribe_events();
                 let is_complete = self.reconcile(&live.volumes).await;
-                retry = (!is_complete).then(|| (events, Instant::now() + RETRY_DELAY));
+                retry = if is_complete {
+                    None
+                } else {
+                    Some(Retry { events, deadline: Instant::now() + RETRY_DELAY })
+                };
                 applied = Some(live.volumes.clone());
             }
 
@@ -77,7 +87,12 @@ impl Reconciler {
                     retry = None;
                 }
                 Some(result) = self.jobs.join_next() => match result {
-                    Ok(Some(follow_up)) => drop(self.jobs.spawn(follow_up.map(|()| None))),
+                    Ok(Some(follow_up)) => {
+                        self.jobs.spawn(async {
+                            follow_up.await;
+                            None
+                        });
+                    }
                     // Propagate the panic to stop the daemon, because the operation is in an unknown state.
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                     Ok(None) | Err(_) => {}
@@ -105,7 +120,10 @@ impl Reconciler {
     async fn apply_plan(&self, assigned: &ById<Volume, VolumeAssignment>) -> ReconcileErrors {
         let copies = match self.context.engine.volumes().copies().await {
             Ok(copies) => copies,
-            Err(error) => return BTreeMap::from([(None, error.to_string())]),
+            Err(error) => {
+                let no_volume = None;
+                return BTreeMap::from([(no_volume, error.to_string())]);
+            }
         };
 
         let volumes = assigned
@@ -118,7 +136,8 @@ impl Reconciler {
 
         let mut errors = BTreeMap::new();
         for action in plan.actions {
-            // An action depends on the earlier ones for the same name.
+            // If retiring the old copy has failed, the new one cannot take its name. Deletions have
+            // no name, and do not depend on each other.
             let name = action.name().map(str::to_owned);
             if name.is_some() && errors.contains_key(&name) {
                 continue;
@@ -240,8 +259,8 @@ async fn create_empty_copy(
 }
 
 /// Waits until a container exits or the deadline passes. Never returns if no retry is pending.
-async fn retry_due(retry: &mut Option<(broadcast::Receiver<ContainerEvent>, Instant)>) {
-    let Some((events, deadline)) = retry else { return std::future::pending().await };
+async fn retry_due(retry: &mut Option<Retry>) {
+    let Some(Retry { events, deadline }) = retry else { return std::future::pending().await };
     let exit = async {
         while let Ok(event) = events.recv().await {
             if matches!(event.action, ContainerAction::Die(_)) {

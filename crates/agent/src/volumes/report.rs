@@ -40,8 +40,8 @@ struct State {
 }
 
 impl State {
-    /// Returns the changes since `sent`.
-    fn request(&self, sent: &Self) -> ReportVolumesRequest {
+    /// Returns a request with the entries that differ from `sent`.
+    fn changes_since(&self, sent: &Self) -> ReportVolumesRequest {
         let mut request = ReportVolumesRequest::default();
 
         if self.inventory != sent.inventory {
@@ -145,11 +145,13 @@ impl Reports {
 
         loop {
             // Wait out the minimum interval, unless an urgent change ends it early.
-            drop(timeout_at(next_at, states.wait_for(|state| state.is_urgent(&sent))).await);
+            let urgent_change = states.wait_for(|state| state.is_urgent(&sent));
+            drop(timeout_at(next_at, urgent_change).await);
 
             let state = states.borrow_and_update().clone();
-            let request = state.request(&sent);
-            if request == ReportVolumesRequest::default() {
+            let request = state.changes_since(&sent);
+            let is_empty = request == ReportVolumesRequest::default();
+            if is_empty {
                 sent = state;
                 let _ = states.changed().await;
                 continue;
@@ -163,9 +165,11 @@ impl Reports {
                 }
                 Err(status) => {
                     tracing::info!(error = status.message(), "failed to report volumes; retrying");
-                    // The managers record stages even while they rate limit the rest of a report.
-                    let delay = backoff.next_delay();
-                    drop(timeout(delay, states.wait_for(|next| next.is_urgent(&state))).await);
+
+                    // The report may have failed because of the managers' rate limit. They record a
+                    // new stage in spite of that limit, so an urgent change ends the delay.
+                    let urgent_change = states.wait_for(|next| next.is_urgent(&state));
+                    drop(timeout(backoff.next_delay(), urgent_change).await);
                 }
             }
             next_at = Instant::now() + MIN_INTERVAL;
@@ -187,12 +191,12 @@ mod tests {
             operations: [(key.clone(), VolumeProgress::default())].into(),
             ..State::default()
         };
-        let initial = sent.request(&State::default());
+        let initial = sent.changes_since(&State::default());
         assert!(initial.inventory.is_some() && initial.copies.len() == 1);
-        assert_eq!(sent.request(&sent), ReportVolumesRequest::default());
+        assert_eq!(sent.changes_since(&sent), ReportVolumesRequest::default());
         let mut state = sent.clone();
         state.operations.get_mut(&key).unwrap().done_bytes = 1;
-        assert!(state.request(&sent).operations.len() == 1 && !state.is_urgent(&sent));
+        assert!(state.changes_since(&sent).operations.len() == 1 && !state.is_urgent(&sent));
         state.operations.get_mut(&key).unwrap().set_stage(VolumeStage::Finished);
         assert!(state.is_urgent(&sent));
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use swarm_api::{VolumePhase, VolumeStage};
+use swarm_api::VolumeStage;
 use swarm_volume::job::{Job, JobError};
 
 use super::operation::{Operation, failure, min_free_bytes};
@@ -11,17 +11,17 @@ use super::repository::to_backup;
 
 /// Restores into a staged copy. The current copy is not modified.
 pub async fn restore(operation: &Operation) -> Result<(), JobError> {
-    if !operation.stage().await?.is_sealed {
+    if !operation.open_new_copy().await?.is_sealed {
         operation.check_replaceable().await?;
         // An interrupted restore cannot be resumed.
-        operation.unstage().await?;
-        restore_into(operation, operation.stage().await?.data_dir).await?;
-        operation.seal().await?;
+        operation.delete_new_copy().await?;
+        restore_into(operation, operation.open_new_copy().await?.data_dir).await?;
+        operation.seal_new_copy().await?;
     }
 
     operation.check_replaceable().await?;
     operation.report_stage(VolumeStage::AwaitingStop);
-    operation.wait_for_phase(Some(VolumePhase::Finalizing)).await;
+    operation.wait_until_finalizing().await;
 
     // A container that started on the local copy would prevent its replacement after the commit.
     let store = operation.context.engine.volumes();
@@ -47,6 +47,6 @@ async fn restore_into(operation: &Operation, destination: PathBuf) -> Result<(),
     let snapshot = Some(operation.spec.backup_id.clone()).filter(|id| !id.is_empty());
     let min_free_bytes = min_free_bytes(&destination).await?;
     let job = Job::Restore { repository, snapshot, destination, min_free_bytes };
-    operation.report_backup(to_backup(operation.run_job(&job).await?));
+    operation.report_backup(to_backup(operation.run_snapshot_job(&job).await?));
     Ok(())
 }

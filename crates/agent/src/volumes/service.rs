@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::context::Context;
-use super::operation::Operation;
+use super::operation::{Operation, ignore_progress};
 use super::repository::{to_backup, to_job_repository};
 use super::source::{self, Chunks};
 use crate::session_state::SessionState;
@@ -52,14 +52,14 @@ impl VolumeDataService {
         caller: &Id<Node>,
         chunks: &mut Streaming<VolumeChunk>,
     ) -> Option<Operation> {
-        let first = chunks.message().await.ok()??;
+        // The first message carries no data. It names the volume and the operation.
+        let Ok(Some(first)) = chunks.message().await else { return None };
         let mut assignments = self.context.assignments.clone();
 
         loop {
-            let assigned = self.context.live_assignments().unwrap_or_default();
-            let assigned = assigned.volumes.get(Id::new(&first.volume_id));
-            let operation = assigned.and_then(|assigned| Operation::new(&self.context, assigned));
-            if let Some(operation) = operation
+            let live = self.context.live_assignments().unwrap_or_default();
+            if let Some(assignment) = live.volumes.get(Id::new(&first.volume_id))
+                && let Some(operation) = Operation::new(&self.context, assignment)
                 && operation.volume.node_id() == Some(&self.context.node_id)
                 && operation.spec.kind() == VolumeOperationKind::Move
                 && operation.spec.id == first.operation_id
@@ -99,12 +99,13 @@ impl VolumeData for VolumeDataService {
         };
 
         let token = self.register_transfer(operation.volume.id());
-        let registration = token.clone().drop_guard();
+        let cancel_on_drop = token.clone().drop_guard();
         let chunks = source::send(operation, incoming, token).await?;
 
-        // The stream owns the guard, so the token is canceled when the transfer ends in any way.
+        // Mentioning the guard moves it into the closure, so that it lives as long as the stream.
+        // The token is then canceled however the transfer ends.
         let chunks = chunks.map(move |chunk| {
-            let _until_dropped = &registration;
+            let _guard = &cancel_on_drop;
             chunk
         });
         Ok(Response::new(chunks.boxed()))
@@ -125,7 +126,7 @@ impl VolumeData for VolumeDataService {
 
         let list = async {
             let _permit = self.listings.acquire().await;
-            Worker::start(&self.context.program, &job).await?.wait(|_, _| {}).await
+            Worker::start(&self.context.program, &job).await?.wait(ignore_progress).await
         };
         let snapshots = timeout(LIST_TIMEOUT, list).await.map_err(|_| {
             Status::deadline_exceeded(format!("failed to list backups within {LIST_TIMEOUT:?}"))

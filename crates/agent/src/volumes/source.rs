@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Status, Streaming};
 
-use super::operation::Operation;
+use super::operation::{Operation, ignore_progress};
 use super::relay;
 
 /// The data of a move, followed by the error of the source if there is one.
@@ -37,12 +37,13 @@ pub async fn send(
             status = relay::write_chunks(incoming, &mut writer) => {
                 Err(Status::aborted(status.message()))
             }
-            () = operation.wait_for_phase(None) => Err(Status::aborted("the move has ended")),
+            () = operation.wait_until_ended() => Err(Status::aborted("the move has ended")),
             () = superseded.cancelled() => Err(Status::aborted("the destination reconnected")),
         }
     }));
 
-    // The end of the task kills the process, which ends the data.
+    // When the task ends, it drops the worker, which kills the process and ends the data. The
+    // task's error is appended to the stream, so that the destination learns the cause.
     let failure = stream::once(task).filter_map(|result| {
         future::ready(match result {
             Ok(Ok(())) => None,
@@ -55,6 +56,7 @@ pub async fn send(
 
 /// Waits for the process, and instructs it to finish once no container can write to the volume.
 async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobError> {
+    // The process keeps sending changes until the copy is fenced. Watch it for failures until then.
     let mut fence = std::pin::pin!(operation.fence_when_stopped());
     loop {
         tokio::select! {
@@ -66,7 +68,7 @@ async fn supervise(operation: &Operation, mut worker: Worker) -> Result<(), JobE
     }
 
     worker.send(Command::Finalize).await;
-    worker.wait(|_, _| {}).await.map(drop)
+    worker.wait(ignore_progress).await.map(drop)
 }
 
 /// Converts the error of a job. The destination retries unless the code is `FailedPrecondition`.

@@ -27,6 +27,12 @@ pub struct ExportedImage {
     pub archive: BoxStream<'static, io::Result<Bytes>>,
 }
 
+/// An image that was fetched only for an export.
+struct TemporaryImage {
+    engine: Engine,
+    name: String,
+}
+
 impl Fetcher {
     /// Exports an image of `stack`, with the access that its tasks have.
     pub async fn export_for_stack(
@@ -51,15 +57,21 @@ impl Fetcher {
         let request = ImageRequest { reference, task_id: None, restriction };
         if let Some(image) = self.find_local(&request).await? {
             let name = local_name(reference, &image);
-            return Ok(ExportedImage { name, archive: self.archive(image, None, guard) });
+            let temporary = None;
+            return Ok(ExportedImage { name, archive: self.archive(image, temporary, guard) });
         }
 
         let name = self.pin(&request, auth).await?;
         let request = ImageRequest { reference: &name, ..request };
         let was_present = self.images.get(&name).await.is_ok();
-        let image = self.get_or_fetch(&request, auth, &watch::Sender::default()).await?;
+        let unobserved_progress = watch::Sender::default();
+        let image = self.get_or_fetch(&request, auth, &unobserved_progress).await?;
 
-        let temporary = (!was_present).then(|| (engine.clone(), name.clone()));
+        let temporary = if was_present {
+            None
+        } else {
+            Some(TemporaryImage { engine: engine.clone(), name: name.clone() })
+        };
         Ok(ExportedImage { archive: self.archive(image, temporary, guard), name })
     }
 
@@ -93,6 +105,7 @@ impl Fetcher {
             {
                 return Err(FetchError::new(error, request));
             }
+            // The registry has failed, but the caller may also use the cluster's copy.
             Err(error) => self.find_digest(request.reference).await.ok_or(error)?,
         };
 
@@ -103,7 +116,7 @@ impl Fetcher {
     fn archive(
         &self,
         image: Image,
-        temporary: Option<(Engine, String)>,
+        temporary: Option<TemporaryImage>,
         guard: OwnedRwLockReadGuard<()>,
     ) -> BoxStream<'static, io::Result<Bytes>> {
         let (writer, reader) = tokio::io::duplex(CHUNK_SIZE);
@@ -114,7 +127,7 @@ impl Fetcher {
 
             // The removal is skipped while any export holds the lock, including this one.
             drop(guard);
-            if let Some((engine, name)) = temporary {
+            if let Some(TemporaryImage { engine, name }) = temporary {
                 fetcher.remove_unless_used(&engine, &name).await;
             }
             result.map_err(io::Error::other)
@@ -143,7 +156,8 @@ impl Fetcher {
             return;
         }
 
-        if let Err(error) = self.images.remove(name, false, HashMap::new()).await {
+        let force = false;
+        if let Err(error) = self.images.remove(name, force, HashMap::new()).await {
             tracing::warn!(image = name, %error, "failed to remove scanned image");
         }
     }

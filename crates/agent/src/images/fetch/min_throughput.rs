@@ -41,9 +41,13 @@ impl MinThroughput {
             let Ok(next) = timeout_at(meter.deadline, meter.chunks.next()).await else {
                 return Err(self.timeout_error());
             };
-            let Some(chunk) = next.transpose()? else { return Ok(None) };
+            let chunk = match next {
+                Some(chunk) => chunk?,
+                None => return Ok(None),
+            };
 
             meter.received += chunk.len();
+            // A new period begins as soon as the current one has received enough.
             if meter.received >= self.bytes {
                 meter.received = 0;
                 meter.deadline = Instant::now() + self.period;

@@ -82,17 +82,21 @@ impl Transfer<'_> {
 
     /// Fetches the manifest or index, then the blobs that it refers to.
     async fn fetch_all(&mut self, root_digest: &str) -> Result<(), TransferError> {
+        // The blobs that need no download if they are cached: those of the task's stack, and those
+        // that this transfer has already handled. An unrestricted task may reuse any blob.
         let mut reusable_blobs = match &self.request.restriction {
             Some(restriction) => self.images.stack_blobs(&restriction.stack).await?,
             None => HashSet::new(),
         };
 
-        let mut needed = vec![(root_digest.to_owned(), None)];
+        // Digests with their declared sizes. No manifest declares the size of the root.
+        let mut needed: Vec<(String, Option<u64>)> = vec![(root_digest.to_owned(), None)];
         for _ in 0..MAX_ROUNDS {
             for (digest, size) in needed {
                 let may_reuse =
                     self.request.restriction.is_none() || reusable_blobs.contains(&digest);
-                if !may_reuse || !self.images.has_blob(&digest).await {
+                let is_reused = may_reuse && self.images.has_blob(&digest).await;
+                if !is_reused {
                     self.fetch_blob(&digest, size).await?;
                 }
                 reusable_blobs.insert(digest);

@@ -21,6 +21,9 @@ use crate::images::fetch::{FetchError, Fetcher};
 /// Timeout for a manager's response, after which the next one is tried. Covers an election.
 const MANAGER_TIMEOUT: Duration = Duration::from_secs(12);
 
+/// Maximum size of a response in bytes, which leaves space for the findings next to an SBOM.
+const MAX_RESPONSE_SIZE: usize = 2 * MAX_SBOM_SIZE;
+
 /// Sends the image to the leader and returns the result. `fetcher` is `None` if this node is not in a cluster.
 pub async fn run(
     engine: &Engine,
@@ -43,7 +46,8 @@ pub async fn run(
         error => Status::not_found(error_message(&error)),
     })?;
 
-    // A request stream cannot fail, so an error ends it and is reported instead of the response.
+    // A gRPC request stream cannot carry an error. If the export fails, the stream therefore just
+    // ends, and the error is kept here to be returned instead of the leader's response.
     let export_error = Arc::new(OnceLock::new());
     let chunks = exported.archive.scan(export_error.clone(), |export_error, chunk| {
         ready(match chunk {
@@ -70,14 +74,14 @@ async fn connect(fetcher: &Fetcher, output: i32) -> Result<ScannerControlClient<
     let mut last_error = Status::unavailable("no manager is reachable");
     for channel in fetcher.manager_channels()? {
         let mut client =
-            ScannerControlClient::new(channel).max_decoding_message_size(2 * MAX_SBOM_SIZE);
+            ScannerControlClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
         match timeout(MANAGER_TIMEOUT, client.check_scanner(CheckScannerRequest { output })).await {
             Ok(Ok(_)) => return Ok(client),
             Ok(Err(error)) if matches!(error.code(), Code::Unavailable | Code::Unknown) => {
                 last_error = error;
             }
             Ok(Err(error)) => return Err(error),
-            Err(_) => {}
+            Err(_elapsed) => {}
         }
     }
     Err(last_error)

@@ -3,6 +3,10 @@
 //!
 //! Several services or tasks may contribute the same record, so records are reference counted. A name changes only when a record
 //! is first added or its last reference is removed.
+//!
+//! An *endpoint* is a service on one network, and its *backends* are its tasks. Its records are
+//! computed in *parts*, one for the service and one for each backend. The *scope* of a record is
+//! the set of containers that can resolve it: those of one stack, or all.
 
 mod part;
 mod visibility;
@@ -21,6 +25,11 @@ use self::part::Part;
 use self::visibility::Visibility;
 use crate::assignment::Assignments;
 use crate::networks::plan;
+
+/// Scope of the records that every container on the network can resolve.
+const ALL_STACKS: Option<&str> = None;
+/// Rank of the claims of local containers, which win over all others.
+const BEST_RANK: u64 = 0;
 
 /// DNS records of one network, as last sent to the DNS server.
 #[derive(Debug)]
@@ -260,10 +269,12 @@ impl NetworkRecords {
     /// Returns the addresses of a name. Service and task names take precedence over hostnames, and hostnames over
     /// fallback names.
     fn addresses(&self, stack: Option<&str>, name: &str) -> Option<Vec<IpAddr>> {
+        let stack = stack.map(str::to_owned);
         let by_precedence = [RecordKey::Name, RecordKey::Host, RecordKey::Fallback];
-        let values = by_precedence
-            .into_iter()
-            .find_map(|key| self.entries.get(&(stack.map(str::to_owned), key(name.to_owned()))))?;
+        let values = by_precedence.into_iter().find_map(|to_key| {
+            let key: ScopedKey = (stack.clone(), to_key(name.to_owned()));
+            self.entries.get(&key)
+        })?;
 
         let addresses = values.keys().filter_map(|value| match value {
             RecordValue::Address(address) => Some(*address),
@@ -294,10 +305,11 @@ impl NetworkRecords {
 
         let visibility = Visibility::new(endpoint, &self.network);
         let exported = self.visible_records(part, task, &|name| visibility.is_exported(name));
-        let mut records: ScopedRecords = in_scope(None, exported).collect();
+        let mut records: ScopedRecords = in_scope(ALL_STACKS, exported).collect();
 
         if !endpoint.stack.is_empty() {
-            let all = self.visible_records(part, task, &|_| true);
+            // The service's own stack can resolve all of its names.
+            let all = self.visible_records(part, task, &|_name| true);
             records.extend(in_scope(Some(&endpoint.stack), all));
         }
         if endpoint.dns_scoped {
@@ -332,7 +344,7 @@ impl NetworkRecords {
         self.add_reverse(&mut records, address, &container.task_name);
 
         let is_local = container.node_id() == local_id;
-        let rank = if is_local { 0 } else { container.claimed_at };
+        let rank = if is_local { BEST_RANK } else { container.claimed_at };
         let local_names: &[String] = if is_local { &container.local_names } else { &[] };
         for name in container.names.iter().chain(local_names) {
             let key = RecordKey::Attached(normalize_name(name));
@@ -342,7 +354,7 @@ impl NetworkRecords {
             }
         }
 
-        in_scope(None, records).collect()
+        in_scope(ALL_STACKS, records).collect()
     }
 
     /// Returns the records that a service has regardless of its tasks. Its name and aliases resolve to the virtual IP.
@@ -432,6 +444,7 @@ impl NetworkRecords {
 
     /// Returns the address of a task with a running container. If the network does not span nodes, the task must be local.
     fn running_address(&self, task: &Backend, local_id: &Id<Node>) -> Option<IpAddr> {
+        // A stopping task is neither ready nor starting, but still has its hostnames.
         let has_container = task.ready || task.starting || !task.names.is_empty();
         let is_confined = self.network.spec.as_ref().is_some_and(|spec| spec.is_confined_to_node());
         if !has_container || (is_confined && task.node_id() != local_id) {

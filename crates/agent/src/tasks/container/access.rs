@@ -55,12 +55,15 @@ pub(super) fn use_shared_shm(spec: &mut engine::ContainerSpec) {
         return;
     }
 
-    spec.mounts.retain(|mount| match &mount.kind {
-        engine::MountKind::Tmpfs { size, .. } if mount.target == Path::new("/dev/shm") => {
-            spec.shm_size = *size;
-            false
+    let shm_size = &mut spec.shm_size;
+    spec.mounts.retain(|mount| {
+        if let engine::MountKind::Tmpfs { size, .. } = &mount.kind
+            && mount.target == Path::new("/dev/shm")
+        {
+            *shm_size = *size;
+            return false;
         }
-        _ => true,
+        true
     });
 }
 

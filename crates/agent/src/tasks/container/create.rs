@@ -10,8 +10,12 @@ use swarm_overlay_net::{IdMappings, UsernsConfig};
 
 use super::images::FetchedImages;
 use super::userns::{self, MountFacts, Selection};
-use super::{ContainerController, access, device_volumes, fatal, resources, spec};
+use super::{ContainerController, SandboxSetup, access, device_volumes, fatal, resources, spec};
 use crate::tasks::controller::StepError;
+
+/// Configuration of a container's private user namespace, or [`HOST_USERNS`].
+type UsernsChoice = Option<UsernsConfig>;
+const HOST_USERNS: UsernsChoice = None;
 
 /// Error returned when a container cannot be created.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,9 +57,10 @@ impl ContainerController {
 
     /// Creates the container. In `auto` mode, falls back to the host user namespace if a private one cannot be used.
     async fn create_with_fallback(&self, images: &FetchedImages) -> Result<(), StepError> {
-        // A previous daemon created the container, so its user namespace is already selected.
+        // A previous daemon created the container, so only its network is restored. The sandbox
+        // keeps the user namespace that it has, and no new one is requested.
         if self.find_container().is_some() {
-            self.prepare_network(None).await?;
+            self.prepare_network(HOST_USERNS).await?;
             return Ok(());
         }
 
@@ -64,6 +69,7 @@ impl ContainerController {
             Selection::Host(reason) => reason,
             Selection::Private(config) => match self.create(spec.clone(), Some(config)).await {
                 Err(CreateError::UserNamespace(reason)) if self.task.userns() == Userns::Auto => {
+                    // The sandbox may belong to the unusable namespace, so it cannot be reused.
                     self.node.networks.remove_sandbox(self.task.id()).await.map_err(fatal)?;
                     Some(reason)
                 }
@@ -75,7 +81,7 @@ impl ContainerController {
             tracing::info!(task = %self.task.id, reason, "falling back to the host user namespace");
         }
         let userns_fallback = userns_fallback.unwrap_or_default();
-        Ok(self.create(ContainerSpec { userns_fallback, ..spec }, None).await?)
+        Ok(self.create(ContainerSpec { userns_fallback, ..spec }, HOST_USERNS).await?)
     }
 
     /// Selects the user namespace. Fails if the task requires a private one and its spec rules that out.
@@ -132,15 +138,18 @@ impl ContainerController {
     async fn create(
         &self,
         mut spec: ContainerSpec,
-        userns: Option<UsernsConfig>,
+        userns: UsernsChoice,
     ) -> Result<(), CreateError> {
-        (spec.network, spec.users) = self.prepare_network(userns).await?;
+        let (network, id_map) = self.prepare_network(userns).await?;
+        spec.network = network;
+        spec.users = id_map;
         spec.address = self.hostname_address(&spec.network);
         self.join_services(&mut spec).await?;
         access::use_shared_shm(&mut spec);
         let missing_volumes = self.missing_volumes(&spec).await;
 
-        // Spawn a task so that cancellation cannot interrupt the creation.
+        // If the task is stopped, this future is dropped, but the creation must not be left half
+        // done. It therefore runs in a Tokio task, and holds the lock that `shutdown` waits for.
         let creating = self.create_lock.clone().lock_owned().await;
         let engine = self.node.engine.clone();
         let created = tokio::spawn(async move {
@@ -189,7 +198,7 @@ impl ContainerController {
     /// namespace, if it has one.
     async fn prepare_network(
         &self,
-        userns: Option<UsernsConfig>,
+        userns: UsernsChoice,
     ) -> Result<(NetworkMode, Option<IdMap>), CreateError> {
         let is_private = userns.is_some();
         match self.first_network_target() {
@@ -200,8 +209,9 @@ impl ContainerController {
             Some("none") if !is_private => Ok((NetworkMode::None, None)),
             // `join_services` sets the namespace.
             _ if self.joins_network() => Ok((NetworkMode::None, None)),
+            // This includes `none` with a private user namespace, which only a sandbox provides.
             _ => {
-                let sandbox = self.ensure_sandbox(false, userns).await?;
+                let sandbox = self.ensure_sandbox(SandboxSetup::Create(userns)).await?;
                 // A user namespace cannot be added to a sandbox that a previous daemon created without one.
                 if is_private && sandbox.id_mappings.is_none() {
                     return Err(CreateError::UserNamespace(

@@ -27,7 +27,8 @@ pub async fn check_and_label(
     task: &Task,
     spec: &mut ContainerSpec,
 ) -> Result<(), SpecError> {
-    // A service with host access must have been defined by an admin, because operators cannot redefine it.
+    // The managers give a DNS scope to the services that operators define. If such a service has
+    // host access, however, an admin must have redefined it: operators cannot request that.
     let is_operator_task =
         task.dns_scoped && task.spec.as_deref().and_then(grant::first_host_access).is_none();
 

@@ -34,9 +34,12 @@ impl DockerSockets {
             let MountKind::Bind { source, .. } = &mut mount.kind else { continue };
             let resolved = std::fs::canonicalize(&*source).unwrap_or_else(|_| source.clone());
 
-            if !self.is_api_socket(source) && !self.is_api_socket(&resolved) {
-                // The `swarmctl` sockets grant full access.
-                if is_limited && resolved != self.dir && resolved.starts_with(&self.dir) {
+            let is_api_socket = self.is_api_socket(source) || self.is_api_socket(&resolved);
+            if !is_api_socket {
+                // The other sockets in the directory are for `swarmctl`, and grant full access. The
+                // directory itself may be mounted, because its contents are hidden below.
+                let is_in_socket_dir = resolved != self.dir && resolved.starts_with(&self.dir);
+                if is_limited && is_in_socket_dir {
                     return Err(SpecError::DaemonSocketDenied(source.clone()));
                 }
                 continue;
@@ -47,7 +50,8 @@ impl DockerSockets {
                 DockerSocket::ReadOnly => &self.read_only,
                 DockerSocket::Off => return Err(SpecError::DockerSocketDenied),
             };
-            mount.options.requested_source = Some(std::mem::replace(source, socket.clone()));
+            mount.options.requested_source = Some(source.clone());
+            source.clone_from(socket);
             mount.options.create_source = false;
         }
 

@@ -17,6 +17,13 @@ const JOINED_LABEL: &str = "com.docker.swarm.joined-containers";
 /// Interval between checks for a running container of the joined service.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A running task of a joined service.
+struct JoinedTask {
+    task: Task,
+    container: ContainerState,
+    pid: i32,
+}
+
 impl ContainerController {
     fn joining_access(&self) -> Option<&HostAccess> {
         let access = self.task.container()?.host_access.as_ref();
@@ -34,7 +41,8 @@ impl ContainerController {
 
         let mut ids = Vec::new();
         for service in access.joined_services() {
-            let (task, other, pid) = self.wait_for_container(service).await?;
+            let JoinedTask { task, container: other, pid } =
+                self.wait_for_running_task(service).await?;
 
             if service == access.network_service {
                 join_network(spec, &other, pid);
@@ -59,11 +67,8 @@ impl ContainerController {
         Ok(())
     }
 
-    /// Returns a running task of `service`, its container and its PID. Fails if this node no longer has a task of the service.
-    async fn wait_for_container(
-        &self,
-        service: &str,
-    ) -> Result<(Task, ContainerState, i32), StepError> {
+    /// Waits for a task of `service` to run. Fails if this node no longer has a task of it.
+    async fn wait_for_running_task(&self, service: &str) -> Result<JoinedTask, StepError> {
         self.progress.send_replace(format!("waiting for a task of {service} to start"));
         loop {
             let assignments = self.node.assignments.borrow().clone().unwrap_or_default();
@@ -77,23 +82,24 @@ impl ContainerController {
                 return Err(fatal(format!("service {service} no longer has a task on this node")));
             }
 
-            // Pair the replicas by slot if several run on this node.
+            // If several replicas run on this node, prefer the one in the same slot (`false` sorts
+            // first).
             tasks.sort_by_key(|task| task.slot != self.task.slot);
-            if let Some(running) = tasks.into_iter().find_map(|task| self.running_container(task)) {
+            if let Some(running) = tasks.into_iter().find_map(|task| self.as_running(task)) {
                 return Ok(running);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn running_container(&self, task: &Task) -> Option<(Task, ContainerState, i32)> {
+    fn as_running(&self, task: &Task) -> Option<JoinedTask> {
         let container = self.node.engine.inspect(&task.full_name()).ok()?;
         if container.owner() != Owner::Task || container.phase != Phase::Running {
             return None;
         }
 
         let pid = container.pid?;
-        Some((task.clone(), container, pid))
+        Some(JoinedTask { task: task.clone(), container, pid })
     }
 
     /// Resolves to the task's error when a container that `container` has joined exits. Never resolves for other tasks.
@@ -140,7 +146,9 @@ fn has_user_namespace(pid: i32) -> bool {
 /// Root in the host's user namespace can open `/proc/PID/root` of the joining processes. Operators may run commands in a
 /// task that itself has no host access, so they would gain it too.
 fn exposed_access(joining: &Task, joined: &Task, has_user_namespace: bool) -> Option<String> {
-    if has_user_namespace || joined.spec.as_deref().and_then(grant::first_host_access).is_some() {
+    // Nothing is exposed to a task that a user namespace confines, or that has host access anyway.
+    let has_host_access = joined.spec.as_deref().and_then(grant::first_host_access).is_some();
+    if has_user_namespace || has_host_access {
         return None;
     }
 

@@ -7,6 +7,9 @@ use swarm_engine::spec::{DeviceLimit, LimitKind, Resources};
 
 use super::spec::non_empty;
 
+/// Value of a swap limit that means no limit.
+const UNLIMITED: i64 = -1;
+
 /// Returns the limits of the task's container. Performs no I/O.
 pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
     let requirements = task.resources.clone().unwrap_or_default();
@@ -16,14 +19,18 @@ pub(super) fn to_engine_resources(task: &TaskSpec) -> Resources {
 
     // The engine applies `nano_cpus` with the default period, so another period needs a quota.
     let cpu_period = non_zero(options.cpu_period);
-    let (nano_cpus, cpu_quota) = match (positive(limits.nano_cpus), cpu_period) {
-        (Some(cpus), Some(period)) => (None, Some(signed(nano_cpus_to_quota(cpus, period)))),
-        (cpus, _) => (cpus, None),
-    };
+    let mut nano_cpus = positive(limits.nano_cpus);
+    let mut cpu_quota = None;
+    if let Some(cpus) = nano_cpus
+        && let Some(period) = cpu_period
+    {
+        cpu_quota = Some(signed(nano_cpus_to_quota(cpus, period)));
+        nano_cpus = None;
+    }
 
-    // The engine's limit covers memory and swap together. -1 means unlimited.
+    // The task limits swap alone, but the engine's limit covers memory and swap together.
     let memory_swap = match options.swap_bytes {
-        Some(swap) if swap < 0 => Some(-1),
+        Some(swap) if swap < 0 => Some(UNLIMITED),
         Some(swap) => Some(limits.memory_bytes.saturating_add(swap)),
         None => None,
     };
@@ -53,7 +60,7 @@ fn positive(value: i64) -> Option<u64> {
 }
 
 fn non_zero(value: u64) -> Option<u64> {
-    (value > 0).then_some(value)
+    if value == 0 { None } else { Some(value) }
 }
 
 fn signed(value: u64) -> i64 {

@@ -53,7 +53,7 @@ pub fn container_spec(
         None
     };
 
-    let secrets = FileBuilder { spec: &spec, assignments, expander, env: &env };
+    let file_builder = FileBuilder { spec: &spec, assignments, expander, env: &env };
     Ok(engine::ContainerSpec {
         id_prefix: swarm_api::id::container_prefix(&task.id),
         name: task.full_name(),
@@ -61,8 +61,8 @@ pub fn container_spec(
         image: spec.image.clone(),
         entrypoint: entrypoint(&spec.command),
         cmd: spec.args.clone(),
-        files: secrets.build()?,
-        secret_env: secrets.secret_env()?,
+        files: file_builder.build()?,
+        secret_env: file_builder.secret_env()?,
         env,
         workdir: non_empty(&spec.dir),
         user: non_empty(&spec.user),
@@ -102,7 +102,7 @@ pub fn container_spec(
 
 /// Converts a protobuf string, which is empty if it is unset.
 pub(super) fn non_empty(value: &str) -> Option<String> {
-    (!value.is_empty()).then(|| value.to_owned())
+    if value.is_empty() { None } else { Some(value.to_owned()) }
 }
 
 /// Expands `template` and validates the result, because labels can contain arbitrary text.
@@ -192,10 +192,12 @@ fn resolv_conf(
 ) -> Option<String> {
     let overrides = dns_overrides(&spec.dns.clone().unwrap_or_default());
 
-    // A task without networks has no names to resolve in the cluster, so it queries its name servers directly, as in Docker.
-    let is_direct = task.networks.is_empty()
-        && spec.dns.as_ref().is_some_and(|dns| !dns.nameservers.is_empty());
-    if !uses_host_network(task) && !is_direct {
+    // A task without networks has no names to resolve in the cluster. If it specifies name servers,
+    // it queries them directly, as in Docker.
+    let has_name_servers = spec.dns.as_ref().is_some_and(|dns| !dns.nameservers.is_empty());
+    let bypasses_resolver =
+        uses_host_network(task) || (task.networks.is_empty() && has_name_servers);
+    if !bypasses_resolver {
         return Some(host_resolv_conf.for_container(&overrides).to_string());
     }
 
@@ -208,10 +210,12 @@ fn resolv_conf(
 fn to_engine_mount(mount: &Mount, expander: &Expander<'_>) -> Result<engine::Mount, SpecError> {
     let source = expander.expand_value(&mount.source)?;
 
-    // An expanded label or hostname must not escape the directory specified in the spec.
+    // A template can insert arbitrary text, such as a label, which must not escape the directory
+    // that the spec names. A source without templates is taken as it is.
+    let was_expanded = source != mount.source;
     let is_relative_bind = mount.r#type() == Type::Bind && !source.starts_with('/');
     let has_parent_component = source.split('/').any(|component| component == "..");
-    if source != mount.source && (is_relative_bind || has_parent_component) {
+    if was_expanded && (is_relative_bind || has_parent_component) {
         return Err(SpecError::Invalid { field: "expanded mount source", value: source });
     }
 

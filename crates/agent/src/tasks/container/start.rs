@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swarm_api::{Protocol, sanitize};
 use swarm_engine::{ContainerState, HealthState};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{ContainerController, fatal, to_exit};
@@ -24,23 +25,32 @@ impl ContainerController {
         }
 
         let engine = &self.node.engine;
-        let report = |number: usize| {
+        let report_hook = |number: usize| {
             self.progress.send_replace(format!("running post_start hook {number}"));
         };
-        let Err(error) = engine.run_post_start(&container.id, report).await? else {
-            self.post_start_pending.store(false, Ordering::SeqCst);
-            self.progress.send_replace("post_start hooks succeeded".to_owned());
-            return Ok(());
+        let outcome = engine.run_post_start(&container.id, report_hook).await?;
+        if let Err(hook_error) = outcome {
+            let message = sanitize::escape_single_line(&hook_error.to_string()).into_owned();
+            return Err(self.explain_hook_failure(container, message).await);
+        }
+
+        self.post_start_pending.store(false, Ordering::SeqCst);
+        self.progress.send_replace("post_start hooks succeeded".to_owned());
+        Ok(())
+    }
+
+    /// Returns the task's error for a failed hook. A hook also fails if the container exits while
+    /// it runs. The exit is then the real cause, so the error mentions it first.
+    async fn explain_hook_failure(&self, container: &ContainerState, message: String) -> StepError {
+        let Ok(Ok(exit)) = timeout(EXIT_DELAY, self.node.engine.wait(&container.id)).await else {
+            return fatal(message);
         };
 
-        // A hook also fails if the container exits while it runs. The exit is then the better
-        // explanation.
-        let error = sanitize::escape_single_line(&error.to_string()).into_owned();
-        Err(match timeout(EXIT_DELAY, engine.wait(&container.id)).await {
-            Ok(Ok(exit)) if exit.code != 0 => fatal(format!("{}; {error}", to_exit(&exit))),
-            Ok(Ok(_)) => fatal(format!("the container exited before its hooks succeeded; {error}")),
-            _ => fatal(error),
-        })
+        if exit.code == 0 {
+            fatal(format!("the container exited before its hooks succeeded; {message}"))
+        } else {
+            fatal(format!("{}; {message}", to_exit(&exit)))
+        }
     }
 
     /// Waits until the container is healthy or, without a health check, listens on its ports.
@@ -49,44 +59,58 @@ impl ContainerController {
         container: &ContainerState,
     ) -> Result<(), StepError> {
         let engine = &self.node.engine;
-        let mut health = engine.subscribe_health(&container.id)?;
-        let ready = async {
-            let settled = health.wait_for(|state| *state != HealthState::Starting);
-            let state = settled.await.map(|state| *state).ok();
-            if state == Some(HealthState::None) {
-                self.connections().wait_for_ports(self.expected_ports().await).await;
-            }
-            state
-        };
+        let health = engine.subscribe_health(&container.id)?;
 
         tokio::select! {
-            // Check for an exit first, because the health state is discarded on exit.
+            // An exit discards the health state, which would look like readiness, so check for the
+            // exit first.
             biased;
-            // An immediate exit with code 0 is a successful start. Any other exit code is a start failure.
-            exit = engine.wait(&container.id) => match exit? {
-                exit if exit.code == 0 => Ok(()),
-                exit => Err(fatal(to_exit(&exit))),
-            },
-            state = ready => match state {
-                Some(HealthState::Unhealthy) => Err(fatal(self.unhealthy_message())),
-                _ => Ok(()),
-            },
+            exit = engine.wait(&container.id) => {
+                // A short job can finish before it is ever ready, which is a successful start.
+                let exit = exit?;
+                if exit.code == 0 { Ok(()) } else { Err(fatal(to_exit(&exit))) }
+            }
+            result = self.wait_for_health_or_ports(health) => result,
         }
+    }
+
+    /// Waits for the first verdict of the health check or, without one, for the expected ports.
+    async fn wait_for_health_or_ports(
+        &self,
+        mut health: watch::Receiver<HealthState>,
+    ) -> Result<(), StepError> {
+        let state = match health.wait_for(|state| *state != HealthState::Starting).await {
+            Ok(state) => *state,
+            // The container has exited, which the task's next step reports.
+            Err(_) => return Ok(()),
+        };
+
+        match state {
+            HealthState::Unhealthy => return Err(fatal(self.unhealthy_message())),
+            HealthState::None => {
+                let ports = self.expected_ports().await;
+                self.connections().wait_for_ports(ports).await;
+            }
+            HealthState::Healthy | HealthState::Starting => {}
+        }
+        Ok(())
     }
 
     /// Returns the ports that the task should listen on: the published and routed ports or, if there are none, the image's
     /// exposed ports.
     async fn expected_ports(&self) -> ExpectedPorts {
-        let ports = self.endpoint_ports();
-        let published: BTreeSet<u16> = ports
+        let published = self.endpoint_ports();
+        let tcp_targets: BTreeSet<u16> = published
             .iter()
             .filter(|port| port.protocol() == Protocol::Tcp && port.target != 0)
             .map(|port| port.target)
             .chain(self.task.route_ports.iter().copied())
             .filter_map(|port| u16::try_from(port).ok())
             .collect();
-        if !ports.is_empty() || !published.is_empty() {
-            return ExpectedPorts::Published(published);
+
+        // If the service publishes only UDP ports, the set is empty and the task is ready at once.
+        if !published.is_empty() || !tcp_targets.is_empty() {
+            return ExpectedPorts::Published(tcp_targets);
         }
 
         let reference = self.container_spec().map(|spec| spec.image.clone()).unwrap_or_default();

@@ -39,8 +39,8 @@ impl ContainerController {
         let images = self.fetch_images().await?;
         self.wait_for_volume_handover().await;
 
-        // The address may still be routed to the previous task until the current assignments are
-        // applied.
+        // This node may still route the address to the node of the previous task. Wait until the
+        // networks have applied the current assignments, which remove that route.
         let latest = self.node.assignments.borrow().clone().unwrap_or_default();
         let mut applied = self.node.networks.applied();
         let is_routed = async {

@@ -14,14 +14,19 @@ use super::docker_sockets::DockerSockets;
 
 /// Table of the Unix sockets in the host's network namespace; see proc_net(5).
 const SOCKET_TABLE: &str = "/proc/net/unix";
+/// Index of the flags column in that table.
+const FLAGS_COLUMN: usize = 3;
 /// Value of the flags column for a listening socket.
 const LISTENING_FLAGS: &str = "00010000";
+/// Name of the ID mapping group that is not limited to a stack.
+const NODE_WIDE_GROUP: &str = "";
 
 /// The user namespace for a container.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Selection {
     Private(UsernsConfig),
-    /// The host user namespace, with the reason for the fallback unless the task requests it.
+    /// The host user namespace. Holds the reason if this is a fallback, and `None` if the task asks
+    /// for that namespace.
     Host(Option<String>),
 }
 
@@ -77,7 +82,7 @@ fn listening_sockets(table: &str) -> impl Iterator<Item = PathBuf> {
     table.lines().filter_map(|line| {
         let (columns, path) = line.split_once(" /")?;
 
-        if columns.split_whitespace().nth(3) != Some(LISTENING_FLAGS) {
+        if columns.split_whitespace().nth(FLAGS_COLUMN) != Some(LISTENING_FLAGS) {
             return None;
         }
 
@@ -104,8 +109,10 @@ pub(super) fn select(
                 return Err(CreateError::UserNamespace(reason));
             }
 
+            // Containers of one group have the same ID mapping, so that the tasks of a stack see
+            // each other's real IDs on a shared socket.
             let stack = stack::namespace(task.service_annotations.as_ref());
-            let group = mounts.may_share_sockets.then(|| stack.to_owned());
+            let group = if mounts.may_share_sockets { Some(stack.to_owned()) } else { None };
             Ok(Selection::Private(UsernsConfig { host_ids: HostIds::None, group }))
         }
         Userns::Auto => Ok(select_automatically(task, user, mounts)),
@@ -136,8 +143,10 @@ fn select_automatically(task: &Task, user: &str, mounts: &MountFacts) -> Selecti
         )));
     }
 
+    // The peer of a shared socket can be any other container or a host process. All such containers
+    // therefore form one group with the same ID mapping, in which user IDs match the host's.
     Selection::Private(if mounts.may_share_sockets {
-        UsernsConfig { host_ids: HostIds::HighAndUsers, group: Some(String::new()) }
+        UsernsConfig { host_ids: HostIds::HighAndUsers, group: Some(NODE_WIDE_GROUP.to_owned()) }
     } else {
         UsernsConfig { host_ids: HostIds::High, group: None }
     })

@@ -6,11 +6,12 @@ use swarm_engine::EngineError;
 use swarm_engine::spec::{ContainerSpec, MountKind};
 
 use super::ContainerController;
+use crate::volumes::Waiting;
 
 impl ContainerController {
     /// Waits until the copies to which the task is bound are usable.
     pub(super) async fn wait_for_volumes(&self) {
-        let on_wait = |message: String, is_awaiting_commit| {
+        let on_wait = |Waiting { message, is_awaiting_commit }| {
             // Store the flag first, because the actor reads it when the message changes.
             self.awaiting_volumes.store(is_awaiting_commit, Ordering::SeqCst);
             self.progress.send_replace(message);

@@ -35,15 +35,23 @@ impl<'a> Part<'a> {
         let mut before = self.endpoint.backends.iter().peekable();
         let mut after = new.endpoint.backends.iter().peekable();
         while let (Some(&old), Some(&current)) = (before.peek(), after.peek()) {
-            let order = old.task_id.cmp(&current.task_id);
-            let (old, current) = match order {
-                Ordering::Less => (before.next(), None),
-                Ordering::Equal => (before.next(), after.next()),
-                Ordering::Greater => (None, after.next()),
-            };
-            if old != current {
-                removed.extend(old.map(|backend| self.with_backend(backend)));
-                added.extend(current.map(|backend| new.with_backend(backend)));
+            match old.task_id.cmp(&current.task_id) {
+                Ordering::Less => {
+                    removed.push(self.with_backend(old));
+                    before.next();
+                }
+                Ordering::Greater => {
+                    added.push(new.with_backend(current));
+                    after.next();
+                }
+                Ordering::Equal => {
+                    if old != current {
+                        removed.push(self.with_backend(old));
+                        added.push(new.with_backend(current));
+                    }
+                    before.next();
+                    after.next();
+                }
             }
         }
 
