@@ -95,10 +95,12 @@ impl HostFirewall {
         let mut changes = Changes::default();
         self.was_needed |= forwarding.is_needed;
         self.refresh().await?;
-        if self.planned_for.as_ref() == Some(forwarding) && self.unresolved.is_none() {
+        let is_settled = self.planned_for.as_ref() == Some(forwarding) && self.unresolved.is_none();
+        if is_settled {
             return Ok(changes);
         }
 
+        // If the same actions were attempted recently without success, do not run them again yet.
         let actions = self.plan(forwarding).await;
         if let Some((unresolved, attempted_at)) = &self.unresolved
             && *unresolved == actions
@@ -136,8 +138,11 @@ impl HostFirewall {
             return self.tables().filter_map(|table| plan::allow(table, forwarding)).collect();
         }
 
+        // The marker shows that the uplinks were added to the zone since the last boot. A boot
+        // deletes it, whereas firewalld keeps the permanent zone, so the rules are checked too.
+        // That check waits until the node has had a network, so that a daemon that has just started
+        // does not delete the zone that the networks it is about to restore will need.
         let has_marker = tokio::fs::try_exists(&self.zone_marker).await.unwrap_or(false);
-        // After a boot, the permanent zone is kept for the networks that are about to be restored.
         let is_starting = self.is_managed && !self.was_needed;
         let is_in_zone = has_marker || (!is_starting && self.tables().any(plan::uses_own_zone));
         self.tables().filter_map(|table| plan::remove(table, is_in_zone)).collect()
@@ -164,6 +169,7 @@ impl HostFirewall {
     }
 
     async fn edit(&self, edit: &Edit) -> Result<()> {
+        // Only the legacy backend has no nftables family.
         let Some((family, _)) = edit.backend.family() else {
             return program::edit_legacy_table(&self.ns, edit).await;
         };

@@ -59,18 +59,23 @@ impl IdLayout {
         own_range: u32,
         mut others: impl Iterator<Item = &'a Self>,
     ) -> Self {
-        let member = others.find(|other| config.group.is_some() && other.config == config);
+        let member = match config.group {
+            Some(_) => others.find(|other| other.config == config),
+            None => None,
+        };
         Self { base: member.map_or(own_range, |member| member.base), config }
     }
 
     pub fn mappings(&self) -> IdMappings {
+        // The container's IDs 0 to 65,535 map to its reserved range.
         let low = [0, self.base, RANGE_SIZE];
         // `u32::MAX` is not a valid ID.
         let above_pool = identity(POOL.end..u32::MAX);
 
         let gids = match self.config.host_ids {
-            // A container that could give a volume a reserved owner would force its other users
-            // into the host user namespace.
+            // The IDs of the pool are left out. A container could otherwise make one of them the
+            // owner of a volume, and other containers could then use that volume only without a
+            // user namespace.
             HostIds::None => {
                 vec![low, shifted(RANGE_SIZE..POOL.start), shifted(POOL.end..UPPER_HALF)]
             }

@@ -136,7 +136,13 @@ fn choose<T: Copy>(
     choices: &[(&str, T)],
 ) -> Result<T> {
     let value = options.get(key).map_or("", String::as_str);
-    match choices.iter().find(|(name, _)| value.is_empty() || *name == value) {
+    let chosen = if value.is_empty() {
+        choices.first()
+    } else {
+        choices.iter().find(|(name, _)| *name == value)
+    };
+
+    match chosen {
         Some((_, choice)) => Ok(*choice),
         None => {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();

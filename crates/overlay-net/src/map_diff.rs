@@ -26,6 +26,7 @@ pub(crate) fn differences<'a, K: Ord, V: PartialEq>(
 
         let old = if order.is_le() { before.next() } else { None };
         let new = if order.is_ge() { after.next() } else { None };
+        // If both sides are exhausted, this ends the iteration.
         let (key, _) = old.or(new)?;
         Some((key, old.map(|(_, value)| value), new.map(|(_, value)| value)))
     });

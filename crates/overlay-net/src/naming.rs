@@ -69,6 +69,7 @@ fn short_hash(parts: &[&str]) -> String {
         // Add a separator so that ("ab", "c") and ("a", "bc") hash differently.
         hasher.write_u8(0);
     }
+    // The upper 48 bits of the hash are 12 hex digits.
     format!("{:012x}", hasher.finish() >> 16)
 }
 

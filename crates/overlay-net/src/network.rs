@@ -1,5 +1,10 @@
 //! Node-local state of a network: its namespace, links to other nodes and the host, routes and
 //! nftables rules.
+//!
+//! The namespace has three kinds of links. The *trunk* leads to the other nodes. It is a VXLAN
+//! device, or a TAP device if the network is encrypted, and a network with VNI 0 has none. The
+//! *uplink* is a veth pair to the host, which internal networks lack. Each local container has one
+//! more veth pair. The *table* is the desired state that the caller supplies.
 
 mod interfaces;
 mod ipv4;
@@ -128,6 +133,11 @@ impl Network {
         self.links.ns()
     }
 
+    /// Returns whether the network extends to other nodes.
+    fn has_trunk(&self) -> bool {
+        self.record.vni != 0
+    }
+
     /// Reconciles the kernel's links, addresses and routing with `table`. Stale entries are left
     /// for [`Network::remove_replaced`].
     pub async fn reconcile(
@@ -139,7 +149,7 @@ impl Network {
     ) -> Result<(KernelState, ReplacedState)> {
         // Creating or deleting a link makes the observed list outdated.
         let initial_change_count = changes.total_count();
-        self.ensure_trunks(host, observed.links, changes).await?;
+        self.ensure_trunk_and_uplink(host, observed.links, changes).await?;
         let refreshed_links = if changes.total_count() > initial_change_count {
             Some(self.links.list().await?)
         } else {
@@ -213,9 +223,8 @@ impl Network {
     /// so a failure is only retried with the next table.
     async fn update_echo_server(&mut self, table: &NetworkTable) {
         let address = self.record.node_address;
-        if self.record.vni != 0
-            && self.echo_server.as_ref().is_none_or(|echo| echo.address != address)
-        {
+        let is_listening = self.echo_server.as_ref().is_some_and(|echo| echo.address == address);
+        if self.has_trunk() && !is_listening {
             match EchoServer::open(self.ns(), address).await {
                 Ok(echo) => self.echo_server = Some(echo),
                 Err(error) => tracing::debug!(
@@ -242,6 +251,7 @@ impl Network {
             return Ok(());
         }
 
+        // If the commit fails, the next call must not send a delta.
         self.rules = None;
         let operation = || format!("set rules for network {}", self.record.name);
         self.nftables.commit(batch, operation).await?;
@@ -254,7 +264,7 @@ impl Network {
     /// names.
     pub async fn restore_sysctls(&self) -> Result<Vec<String>> {
         let mut settings = sysctl::network_settings(self.record.ipv6.is_some());
-        if self.record.vni != 0 {
+        if self.has_trunk() {
             settings.extend(sysctl::trunk_link_settings(&naming::vxlan(self.record.vni)));
         }
         if !self.record.internal {
@@ -314,7 +324,7 @@ impl Network {
 
     /// Creates or repairs the trunk (the VXLAN or TAP link to other nodes) and the uplink to the
     /// host.
-    async fn ensure_trunks(
+    async fn ensure_trunk_and_uplink(
         &self,
         host: &Host,
         links: &[Link],
@@ -335,7 +345,7 @@ impl Network {
                 self.links.set_mtu(&trunk.name, self.record.mtu).await?;
                 changes.record(ObjectKind::Link, &trunk.name);
             }
-        } else if self.record.vni != 0 {
+        } else if self.has_trunk() {
             if self.record.encrypted {
                 self.add_tap().await?;
             } else {
@@ -348,6 +358,7 @@ impl Network {
         if !self.record.internal {
             return self.ensure_uplink(host, has_uplink, changes).await;
         }
+        // An internal network must not keep an uplink from its earlier configuration.
         if has_uplink {
             let uplink = naming::uplink(&self.record.id);
             host.links.delete(&uplink).await?;
@@ -423,7 +434,8 @@ impl Network {
         let network_end = uplink::network_end(self.record.slot);
         let host_end = uplink::host_end(self.record.slot);
 
-        if !peer_is_up || host.links.find(&name).await?.is_none_or(|link| !link.up) {
+        let is_intact = peer_is_up && host.links.find(&name).await?.is_some_and(|link| link.up);
+        if !is_intact {
             self.add_uplink(host, &name, network_end).await?;
             changes.record(ObjectKind::Link, &name);
         }
@@ -457,8 +469,10 @@ impl Network {
         for subnet in self.record.subnets() {
             let Some(first_host) = subnet.hosts().next() else { continue };
             let route = host.links.lookup_route(first_host).await.ok();
-            // If only the reservation is left, the route has no gateway.
-            if route.is_none_or(|route| route.link != link || !route.has_gateway) {
+            // The subnet has two routes: the one through the gateway, and a fallback that only
+            // reserves the subnet. If the first was deleted, the lookup finds the fallback.
+            let is_routed = route.is_some_and(|route| route.link == link && route.has_gateway);
+            if !is_routed {
                 host.links.set_route(subnet, Route::Via { gateway, link }).await?;
                 host.links.reserve_subnet(subnet, link).await?;
                 changes.record(ObjectKind::Route, subnet);
@@ -486,7 +500,7 @@ impl Network {
         sysctl::write(host.links.ns(), sysctl::host_uplink_settings(name)).await?;
         sysctl::write(self.ns(), sysctl::trunk_link_settings(naming::UPLINK_PEER)).await?;
         let peer = self.links.index(naming::UPLINK_PEER).await?;
-        self.links.add_address_by_index(peer, IpAddr::V4(address), 32, true).await?;
+        self.links.add_host_address(peer, IpAddr::V4(address)).await?;
 
         let Some(alt_name) = &self.record.uplink.alt_name else { return Ok(()) };
         match host.links.add_alt_name(name, alt_name).await {
@@ -507,7 +521,7 @@ impl Network {
 
         for (link, address) in &desired {
             if !current.contains(&(*link, *address)) {
-                self.links.add_address_by_index(*link, IpAddr::V4(*address), 32, true).await?;
+                self.links.add_host_address(*link, IpAddr::V4(*address)).await?;
                 changes.record(ObjectKind::Address, address);
             }
         }

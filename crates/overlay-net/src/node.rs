@@ -185,13 +185,14 @@ impl NodeNet {
 
         let mut state = self.inner.state.lock().await;
         let mut changes = Changes::default();
-        let is_first = state.networks.is_empty();
+        let is_first_network = state.networks.is_empty();
         self.reconcile(&mut state, &table, Baseline::Cached, &mut changes).await?;
         self.set_host_rules(&mut state, &mut changes).await?;
         let mtu = state.network(&table.id)?.record.mtu;
         drop(state);
 
-        if is_first {
+        // The firewall's lock must be taken before the state's, so the state is released first.
+        if is_first_network {
             self.update_firewall().await;
         }
         Ok(ApplyResult { change_count: changes.total_count(), mtu })
@@ -209,13 +210,13 @@ impl NodeNet {
         // fails.
         let cached =
             state.networks.get_mut(&table.id).and_then(|network| network.kernel_state.take());
-        let is_unchanged = self.open_network(state, table, changes).await?;
+        let is_record_unchanged = self.open_network(state, table, changes).await?;
 
         // The incremental update fails if another process has removed an object that it depends on.
         // The kernel's state is then read instead.
         let mut updated = None;
         if let Some(cached) = cached
-            && is_unchanged
+            && is_record_unchanged
             && baseline == Baseline::Cached
         {
             let network = state.network_mut(&table.id)?;
@@ -258,6 +259,7 @@ impl NodeNet {
     ) -> Result<(KernelState, ReplacedState)> {
         let mut links = state.network(&table.id)?.links.list().await?;
 
+        // The repairs may create links, which makes the list outdated.
         let initial_change_count = changes.total_count();
         self.repair_veths(state, &table.id, &links, changes).await?;
         self.update_container_routes(state, &table.id, changes).await?;
@@ -330,7 +332,7 @@ impl NodeNet {
         let pin = self.inner.records.network_pin(network_id);
         let ns = NetNs::open(&pin).ok()?;
         // The file may be a mount point on which no namespace is pinned.
-        crate::kernel::netns::is_pinned(&pin).then_some(ns)
+        if crate::kernel::netns::is_pinned(&pin) { Some(ns) } else { None }
     }
 
     /// Replaces the set of routing mesh ports. A port rejects connections if its virtual IP has no
@@ -369,6 +371,7 @@ impl NodeNet {
 
     /// Returns the MTU of the link with the data-path address.
     pub async fn underlay_mtu(&self) -> Result<u32> {
+        // The lock protects the host's netlink connection, which serves only one dump at a time.
         let _guard = self.inner.state.lock().await;
         self.inner.underlay.mtu(&self.inner.host.links).await
     }

@@ -20,8 +20,10 @@ impl PortRange {
     /// Returns the mapping if the range is a single, fixed host port.
     pub fn fixed(self) -> Option<HostPort> {
         let Self { host_ip, published: (published, last), target, protocol } = self;
-        let port = HostPort { host_ip, published, target, protocol };
-        (published != 0 && published == last).then_some(port)
+        if published == 0 || published != last {
+            return None;
+        }
+        Some(HostPort { host_ip, published, target, protocol })
     }
 }
 

@@ -30,6 +30,8 @@ const MIN_PACKET_SIZE: u32 = 576;
 const HEADERS_LEN: usize = 28;
 /// Length of the marker at the start of each packet, in bytes.
 const MARKER_LEN: usize = 16;
+/// Port number that lets the kernel choose one.
+const ANY_PORT: u16 = 0;
 
 /// Result of a network probe.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -118,7 +120,7 @@ impl Probe {
 }
 
 fn bind(address: Ipv4Addr) -> io::Result<StdSocket> {
-    let socket = StdSocket::bind((address, 0))?;
+    let socket = StdSocket::bind((address, ANY_PORT))?;
     socket.set_nonblocking(true)?;
     Ok(socket)
 }
@@ -158,7 +160,7 @@ impl ProbeSession<'_> {
         let ports = self.probe.spoof_ports;
 
         let send = move || -> io::Result<()> {
-            let socket = StdSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+            let socket = StdSocket::bind((Ipv4Addr::UNSPECIFIED, ANY_PORT))?;
             for Target { underlay, node_address, .. } in &targets {
                 let destination = SocketAddrV4::new(*node_address, ECHO_PORT);
                 let frame = spoof::frame(vni, source, destination, &spoof_marker);
@@ -207,6 +209,7 @@ impl ProbeSession<'_> {
         let limited =
             self.targets_where(|path| path.round_trip.is_some() && path.mtu < self.probe.mtu);
 
+        // The path MTU is less than `search_range` bytes above the largest size that was echoed.
         let mut search_range = self.probe.mtu - MIN_PACKET_SIZE;
         while search_range > 1 && !limited.is_empty() {
             let step = search_range.div_ceil(SIZES_PER_STEP);

@@ -1,6 +1,9 @@
 //! State that survives a daemon crash: one small file per network and sandbox, stored in the run
 //! directory next to the namespace pins. A reboot removes the records together with the resources
 //! that they describe.
+//!
+//! Methods named `save_*` fail if the file cannot be written, and are used before a resource is
+//! created. Methods named `update_*` succeed regardless, and the write is retried later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -111,7 +114,10 @@ impl SandboxRecord {
         let is_free = |name: &String| !used.contains(name) && !reserved.contains(name);
         let name = match &attachment.interface.name {
             InterfaceName::Default => generate_name(naming::ETH_PREFIX, position, is_free),
-            InterfaceName::Prefix(prefix) => generate_name(prefix, 0, is_free),
+            InterfaceName::Prefix(prefix) => {
+                let preferred_number = 0;
+                generate_name(prefix, preferred_number, is_free)
+            }
             InterfaceName::Exact(name) if used.contains(name) => {
                 let message = format!("error renaming interface to {name}: file exists");
                 return Err(NetError::Invalid(message));
@@ -133,8 +139,9 @@ impl SandboxRecord {
         }
 
         // Trailing positions become available again.
-        let new_len = self.links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
-        self.links.truncate(new_len);
+        while self.links.last().is_some_and(Option::is_none) {
+            self.links.pop();
+        }
     }
 }
 

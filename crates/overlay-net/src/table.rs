@@ -325,7 +325,11 @@ impl NetworkTable {
             return Err(self.invalid_error("a node-local network cannot be encrypted".to_owned()));
         }
 
-        let size: u64 = self.subnets().map(|subnet| 1_u64 << (32 - subnet.prefix_len())).sum();
+        let mut size = 0_u64;
+        for subnet in self.subnets() {
+            let host_bits = subnet.max_prefix_len() - subnet.prefix_len();
+            size += 1 << host_bits;
+        }
         if self.ingress && size > MAX_INGRESS_ADDRESSES {
             let reason = format!(
                 "ingress network has {size} addresses; the maximum is {MAX_INGRESS_ADDRESSES}"

@@ -1,6 +1,9 @@
 //! Supervises `swarmd-wireguard` and configures it with the peers and this node's encrypted
 //! networks. Either process can outlive the other, so the tunnel's state is reconciled every time a
 //! network is applied.
+//!
+//! The managers periodically issue a new cluster secret, numbered by its *epoch*. A node then
+//! generates a key for that epoch, and keeps its older keys while peers may still use them.
 
 mod plan;
 mod process;

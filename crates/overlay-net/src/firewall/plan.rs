@@ -82,9 +82,13 @@ impl Forwarding {
     /// Returns sample packets of outbound connections, their replies and connections to published
     /// ports.
     pub(super) fn packets(&self) -> Vec<Packet> {
+        // All uplinks are treated alike, so any of them can stand for the others.
+        let any_network = "";
+        let any_slot = 0;
+        let uplink = Some(Interface { name: naming::uplink(any_network), index: 0 });
+
         // Each end is an interface and an address.
-        let uplink = Some(Interface { name: naming::uplink(""), index: 0 });
-        let container = (uplink, Some(uplink::network_end(0)));
+        let container = (uplink, Some(uplink::network_end(any_slot)));
         let external = (self.external.clone(), Some(EXTERNAL_HOST));
         let flows = [
             (&container, &external, Connection::New),
@@ -124,14 +128,18 @@ pub(super) fn allow(table: &Table, forwarding: &Forwarding) -> Option<Action> {
     // Docker's bridges.
     let isolates_docker = table.chains.contains_key(DOCKER_ISOLATION_CHAIN)
         && !packets.iter().any(|packet| table.has_drop_rule(DOCKER_ISOLATION_CHAIN, packet));
-    // Only the jumps are counted. If an accept rule is missing, a sample packet is dropped below.
+
+    // Check whether `FORWARD_CHAIN` is up to date. Counting its jumps suffices: if one of its
+    // accept rules is missing, a sample packet is dropped below.
+    let isolation_jumps = if isolates_docker { 1 } else { 0 };
     let is_complete = count_jumps(table, USER_CHAIN) == USER_JUMPS
-        && count_jumps(table, DOCKER_ISOLATION_CHAIN) == usize::from(isolates_docker);
+        && count_jumps(table, DOCKER_ISOLATION_CHAIN) == isolation_jumps;
 
     let mut chains = Vec::new();
     for chain in table.base_chains(libc::NF_INET_FORWARD) {
         let is_installed = is_complete && table.rules(chain).iter().any(is_own_jump);
-        if (has_user_chain && !is_installed) || drops_any(table, chain, &packets) {
+        let bypasses_user_chain = has_user_chain && !is_installed;
+        if bypasses_user_chain || drops_any(table, chain, &packets) {
             chains.push(chain);
         }
     }
@@ -159,7 +167,7 @@ fn allow_in_firewalld(table: &Table, mut packets: Vec<Packet>) -> Option<Action>
     packets.retain(|packet| packet.connection == Connection::New);
     let is_blocked =
         table.base_chains(libc::NF_INET_FORWARD).any(|chain| drops_any(table, chain, &packets));
-    is_blocked.then_some(Action::JoinZone)
+    if is_blocked { Some(Action::JoinZone) } else { None }
 }
 
 fn drops_any(table: &Table, chain: &str, packets: &[Packet]) -> bool {
@@ -174,7 +182,7 @@ fn count_jumps(table: &Table, target: &str) -> usize {
 /// Returns the change that undoes [`allow`]. The administrator's rules are kept.
 pub(super) fn remove(table: &Table, is_in_zone: bool) -> Option<Action> {
     if table.name == FIREWALLD_TABLE {
-        return is_in_zone.then_some(Action::LeaveZone);
+        return if is_in_zone { Some(Action::LeaveZone) } else { None };
     }
     if !table.chains.contains_key(FORWARD_CHAIN) {
         return None;
@@ -217,6 +225,7 @@ pub(super) fn is_iptables(table: &Table) -> bool {
         return false;
     }
 
+    // `iptables-nft` creates built-in chains on first use, so its table may have no base chain yet.
     let has_builtin_chain =
         ["INPUT", "FORWARD", "OUTPUT"].iter().any(|chain| table.chains.contains_key(*chain));
     has_builtin_chain || table.chains.values().all(|chain| chain.hook.is_none())

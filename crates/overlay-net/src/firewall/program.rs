@@ -36,13 +36,15 @@ pub(super) async fn create_zone(ns: &NetNs) -> Result<()> {
 
 /// Undoes [`trust_uplinks`] and [`create_zone`].
 pub(super) async fn leave_zones(ns: &NetNs) -> Result<()> {
-    let runtime = firewall_cmd(ns, &[&format!("--remove-interface={UPLINK_PREFIX}+")]).await;
+    // Delete the permanent zone even if the runtime setting cannot be removed.
+    let runtime_result = firewall_cmd(ns, &[&format!("--remove-interface={UPLINK_PREFIX}+")]).await;
     firewall_cmd(ns, &["--permanent", &format!("--delete-zone={FIREWALLD_ZONE}")]).await?;
-    runtime
+    runtime_result
 }
 
 async fn firewall_cmd(ns: &NetNs, args: &[&str]) -> Result<()> {
-    run(ns, "firewall-cmd", args, "").await
+    let no_input = "";
+    run(ns, "firewall-cmd", args, no_input).await
 }
 
 pub(super) async fn edit_legacy_table(ns: &NetNs, edit: &Edit) -> Result<()> {

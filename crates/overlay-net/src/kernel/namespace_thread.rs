@@ -56,8 +56,12 @@ impl ThreadPool {
         let mut next = Some(first);
         while let Some(job) = next {
             job();
-            let is_reset = signal_mask.is_ok_and(|mask| reset_thread(&mask).is_ok());
-            next = if is_reset { self.wait_for_job() } else { None };
+            // A thread that may still be in the job's namespace must not be reused.
+            let Ok(mask) = &signal_mask else { return };
+            if reset_thread(mask).is_err() {
+                return;
+            }
+            next = self.wait_for_job();
         }
     }
 

@@ -45,7 +45,8 @@ impl NetNs {
 
         let path = path.to_owned();
         let pin = move || bind_mount(Path::new(THREAD_NETNS), &path);
-        let (ns, ()) = Self::create_with(None, pin).await?;
+        let userns = None;
+        let (ns, ()) = Self::create_with(userns, pin).await?;
         Ok(ns)
     }
 
@@ -126,6 +127,7 @@ pub fn is_pinned(path: &Path) -> bool {
 /// Removes the pin at `path`, if any. The namespace is destroyed when its last reference is
 /// released.
 pub fn delete(path: &Path) -> Result<()> {
+    // Mounts can be stacked on one path, and each call removes only the topmost.
     while is_pinned(path) {
         umount2(path, MntFlags::MNT_DETACH).context(|| format!("unmount {}", path.display()))?;
     }

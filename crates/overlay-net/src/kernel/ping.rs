@@ -54,7 +54,8 @@ impl Ping {
         let Some(sent_at) = self.pending.get_mut(&address) else { return };
         sent_at.get_or_insert_with(Instant::now);
         // Treat send errors as a missing response.
-        let _ = self.socket.send_to(&ECHO_REQUEST, (address, 0));
+        let no_port = 0;
+        let _ = self.socket.send_to(&ECHO_REQUEST, (address, no_port));
     }
 
     /// Receives responses until none is missing or `timeout` expires.
@@ -67,6 +68,7 @@ impl Ping {
             }
 
             self.socket.set_read_timeout(Some(remaining))?;
+            // Only the sender of a response matters, not its content.
             let Ok((_, from)) = self.socket.recv_from(&mut [0; 64]) else { continue };
             if let IpAddr::V4(from) = from.ip()
                 && let Some(Some(sent_at)) = self.pending.remove(&from)

@@ -82,6 +82,7 @@ pub(crate) fn network_settings(ipv6: bool) -> Vec<Setting> {
 /// link-local addresses, duplicate address detection and router advertisements are disabled.
 fn network_ipv6_settings() -> Vec<Setting> {
     vec![
+        // Mode 1 generates no link-local address.
         required("ipv6/conf/default/addr_gen_mode", "1"),
         required("ipv6/conf/default/accept_dad", "0"),
         required("ipv6/conf/default/accept_ra", "0"),
@@ -143,8 +144,11 @@ fn raise_send_buffers(proc: &OwnedFd) -> io::Result<()> {
 /// least that large.
 fn raise_maximum(sizes: &str) -> Option<String> {
     let (prefix, maximum) = sizes.trim().rsplit_once(char::is_whitespace)?;
-    let is_too_small = maximum.parse::<u64>().ok()? < SEND_BUFFER_MAX;
-    is_too_small.then(|| format!("{prefix} {SEND_BUFFER_MAX}"))
+    let maximum: u64 = maximum.parse().ok()?;
+    if maximum >= SEND_BUFFER_MAX {
+        return None;
+    }
+    Some(format!("{prefix} {SEND_BUFFER_MAX}"))
 }
 
 fn required(path: impl Into<String>, value: &'static str) -> Setting {
@@ -196,6 +200,7 @@ fn open_sysctl(proc: &OwnedFd, path: &str, access: OFlags) -> io::Result<File> {
 fn is_applied(proc: &OwnedFd, (path, value, requirement): &Setting) -> bool {
     match open_sysctl(proc, path, OFlags::RDONLY).and_then(io::read_to_string) {
         Ok(current) => current.split_whitespace().eq(value.split_whitespace()),
+        // An optional sysctl that cannot be read needs no repair.
         Err(_) => *requirement == Requirement::Optional,
     }
 }

@@ -36,9 +36,12 @@ pub(crate) fn create(userns: &NewUserns) -> io::Result<File> {
     // The child shares this process's memory and must not run its signal handlers.
     SigSet::all().thread_block()?;
 
+    // The elements are `u128` to align the stack to 16 bytes. It grows down from its end.
     let mut stack = vec![0_u128; STACK_SIZE / size_of::<u128>()];
-    let mut args = ChildArgs { owner: userns.owner, netns_fd: Err(Errno::ESRCH) };
     let top = stack.as_mut_ptr_range().end;
+
+    // The child overwrites the error, unless it is killed first.
+    let mut args = ChildArgs { owner: userns.owner, netns_fd: Err(Errno::ESRCH) };
     let argument = std::ptr::from_mut(&mut args);
 
     // Save the dumpable flag to restore it later: the kernel clears it for the shared address space

@@ -11,7 +11,7 @@ use nix::sys::socket::SockProtocol;
 use super::TABLE;
 use super::rule::{self, Rule};
 use super::uapi::*;
-use crate::netlink::message::{Buffer, Socket};
+use crate::netlink::message::{Buffer, NO_FLAGS, Socket};
 
 const NEW_TABLE: u16 = nftables_message_type(libc::NFT_MSG_NEWTABLE);
 const DELETE_TABLE: u16 = nftables_message_type(libc::NFT_MSG_DELTABLE);
@@ -30,6 +30,10 @@ const ELEMENTS_PER_MESSAGE: usize = 400;
 /// User data in libnftnl's type-length-value format that marks set keys as host byte order for
 /// `nft list`.
 const HOST_BYTE_ORDER: [u8; 6] = [0, 4, 1, 0, 0, 0];
+/// Number of bits that nft(8) gives each scalar type in the ID of a concatenation.
+const TYPE_ID_BITS: u32 = 6;
+/// The flags of a named set, whose elements can be changed.
+const NAMED_SET_FLAGS: libc::c_int = 0;
 
 /// Attachment point of a base chain.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +68,7 @@ pub(crate) const VNI: DataType = DataType { id: 0, length: 4 };
 impl DataType {
     /// Returns the concatenation of this type and the scalar type `next`.
     pub const fn concat(self, next: Self) -> Self {
-        Self { id: self.id << 6 | next.id, length: self.length + next.length }
+        Self { id: (self.id << TYPE_ID_BITS) | next.id, length: self.length + next.length }
     }
 }
 
@@ -85,6 +89,7 @@ pub(crate) type Element = (Vec<u8>, ElementData);
 #[derive(Debug)]
 pub(crate) struct Batch {
     buffer: Buffer,
+    /// Sequence number of the last message, which is also the number of changes.
     sequence: u32,
     /// Buffer offset of the last message.
     last_offset: usize,
@@ -102,7 +107,7 @@ impl Batch {
             set_count: 0,
             family: libc::NFPROTO_IPV4 as u8,
         };
-        batch.push_delimiter(libc::NFNL_MSG_BATCH_BEGIN, 0);
+        batch.buffer.batch_delimiter(libc::NFNL_MSG_BATCH_BEGIN, batch.sequence);
         batch
     }
 
@@ -131,35 +136,42 @@ impl Batch {
 
     /// Deletes the table if it exists.
     pub fn delete_table(&mut self) {
+        // Deleting a missing table would fail the whole transaction, so create it first.
         self.new_table();
-        self.push(DELETE_TABLE, 0, |body| body.string(NFTA_TABLE_NAME, TABLE));
+        self.push(DELETE_TABLE, NO_FLAGS, |body| body.string(NFTA_TABLE_NAME, TABLE));
     }
 
-    /// Adds a chain. If `hook` is set, the chain is a base chain attached to that hook.
-    pub fn add_chain(&mut self, name: &str, hook: Option<Hook>) {
+    /// Adds a regular chain, which packets reach only through a jump.
+    pub fn add_chain(&mut self, name: &str) {
         self.push(NEW_CHAIN, NLM_F_CREATE, |body| {
             body.string(NFTA_CHAIN_TABLE, TABLE);
             body.string(NFTA_CHAIN_NAME, name);
-            if let Some(hook) = hook {
-                body.nested(NFTA_CHAIN_HOOK, |nested| {
-                    nested.be32(NFTA_HOOK_HOOKNUM, hook.hook_number as u32);
-                    nested.be32(NFTA_HOOK_PRIORITY, hook.priority as u32);
-                });
-                body.string(NFTA_CHAIN_TYPE, hook.kind);
-            }
+        });
+    }
+
+    /// Adds a base chain, which receives the packets at `hook`.
+    pub fn add_base_chain(&mut self, name: &str, hook: Hook) {
+        self.push(NEW_CHAIN, NLM_F_CREATE, |body| {
+            body.string(NFTA_CHAIN_TABLE, TABLE);
+            body.string(NFTA_CHAIN_NAME, name);
+            body.nested(NFTA_CHAIN_HOOK, |nested| {
+                nested.be32(NFTA_HOOK_HOOKNUM, hook.hook_number as u32);
+                nested.be32(NFTA_HOOK_PRIORITY, hook.priority as u32);
+            });
+            body.string(NFTA_CHAIN_TYPE, hook.kind);
         });
     }
 
     /// Deletes all rules in an existing chain.
     pub fn flush_chain(&mut self, name: &str) {
-        self.push(DELETE_RULE, 0, |body| {
+        self.push(DELETE_RULE, NO_FLAGS, |body| {
             body.string(NFTA_RULE_TABLE, TABLE);
             body.string(NFTA_RULE_CHAIN, name);
         });
     }
 
     pub fn delete_chain(&mut self, name: &str) {
-        self.push(DELETE_CHAIN, 0, |body| {
+        self.push(DELETE_CHAIN, NO_FLAGS, |body| {
             body.string(NFTA_CHAIN_TABLE, TABLE);
             body.string(NFTA_CHAIN_NAME, name);
         });
@@ -191,16 +203,21 @@ impl Batch {
 
     /// Deletes a timeout object. No rule may still reference it.
     pub fn delete_timeout(&mut self, name: &str) {
-        self.push(DELETE_OBJECT, 0, |body| {
+        self.push(DELETE_OBJECT, NO_FLAGS, |body| {
             body.string(NFTA_OBJ_TABLE, TABLE);
             body.string(NFTA_OBJ_NAME, name);
             body.be32(NFTA_OBJ_TYPE, NFT_OBJECT_CT_TIMEOUT);
         });
     }
 
-    /// Adds a named set, or a map if `data` is set.
-    pub fn add_set(&mut self, name: &str, key: DataType, data: Option<DataType>) {
-        self.new_set(name, key, data, 0);
+    /// Adds a named set.
+    pub fn add_set(&mut self, name: &str, key: DataType) {
+        self.new_set(name, key, None, NAMED_SET_FLAGS);
+    }
+
+    /// Adds a named map from `key` to `data`.
+    pub fn add_map(&mut self, name: &str, key: DataType, data: DataType) {
+        self.new_set(name, key, Some(data), NAMED_SET_FLAGS);
     }
 
     /// Adds an anonymous map from indices 0, 1, … to addresses. Returns its ID for
@@ -228,9 +245,10 @@ impl Batch {
     }
 
     pub fn delete_elements(&mut self, set: &str, elements: &[Element]) {
-        self.change_elements(DELETE_ELEMENTS, 0, set, None, elements);
+        self.change_elements(DELETE_ELEMENTS, NO_FLAGS, set, None, elements);
     }
 
+    /// Adds a set, or a map if it has a `data` type. Returns its ID within this transaction.
     fn new_set(
         &mut self,
         name: &str,
@@ -259,6 +277,7 @@ impl Batch {
         id
     }
 
+    /// Adds or deletes elements. An anonymous set has no name yet, so it also needs its `id`.
     fn change_elements(
         &mut self,
         kind: u16,
@@ -286,13 +305,7 @@ impl Batch {
     fn push(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Buffer)) {
         self.sequence += 1;
         self.last_offset = self.buffer.len();
-        self.buffer.netfilter_message(kind, flags, self.sequence, (self.family, 0), body);
-    }
-
-    /// Adds a batch begin or batch end message.
-    fn push_delimiter(&mut self, kind: libc::c_int, sequence: u32) {
-        let header = (libc::NFPROTO_UNSPEC as u8, libc::NFNL_SUBSYS_NFTABLES as u16);
-        self.buffer.netfilter_message(kind as u16, 0, sequence, header, |_| {});
+        self.buffer.netfilter_message(kind, flags, self.sequence, self.family, body);
     }
 
     /// Commits the transaction in the calling thread's namespace.
@@ -306,10 +319,11 @@ impl Batch {
             return Ok(());
         }
 
+        // The kernel reports errors for all changes, so acknowledging the last one suffices.
         self.buffer.request_ack(self.last_offset, self.sequence);
-        self.push_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
+        self.buffer.batch_delimiter(libc::NFNL_MSG_BATCH_END, self.sequence + 1);
         socket.send(&self.buffer)?;
-        socket.receive(self.sequence, |_| {})
+        socket.wait_for_ack(self.sequence)
     }
 }
 

@@ -1,5 +1,9 @@
 //! Connection tracking entries (flows) in one namespace. After a flow is deleted, its next packet
 //! creates a new flow using the current rules.
+//!
+//! A flow has two tuples. The *original* one has the addresses as the client sent them. The *reply*
+//! one has those that the server answers with, so it shows the result of NAT: for a connection to a
+//! virtual IP, its source is the selected backend.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -12,13 +16,17 @@ use tokio::task::spawn_blocking;
 use super::uapi::*;
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
+use crate::netlink::message::{
+    Buffer, SINGLE_REQUEST, Socket, attributes, find_attribute, netfilter_payload, no_attributes,
+};
 
 const GET_FLOWS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET);
 const DELETE_FLOW: u16 = conntrack_message_type(IPCTNL_MSG_CT_DELETE);
 const GET_STATS: u16 = conntrack_message_type(IPCTNL_MSG_CT_GET_STATS);
 const IPV4: u8 = libc::NFPROTO_IPV4 as u8;
 const ANY_FAMILY: u8 = libc::NFPROTO_UNSPEC as u8;
+/// Sequence number of a deletion, which differs from that of the preceding dump.
+const DELETE_SEQUENCE: u32 = SINGLE_REQUEST + 1;
 
 /// One direction of a flow. IPv6 addresses are represented by their embedded IPv4 address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +48,7 @@ pub(crate) struct Flow {
     /// The reply tuple in the kernel's encoding, which identifies the flow for deletion. A client
     /// can reuse its port between the dump and the deletion. The new flow then has the same
     /// original tuple, but its reply tuple names another backend.
-    key: Vec<u8>,
+    encoded_reply: Vec<u8>,
     /// Hash of the original tuple and the entry's address in memory. It does not identify the flow
     /// on its own, because the kernel usually allocates a new entry at the address of the one that
     /// it replaces.
@@ -115,19 +123,21 @@ fn list_matching(
     family: u8,
     matches: impl Fn(&Flow) -> bool,
 ) -> io::Result<Vec<(u8, Flow)>> {
+    // Avoid the expensive dump in a namespace without flows.
     if count_flows(socket)? == 0 {
         return Ok(Vec::new());
     }
 
     let mut request = Buffer::default();
-    request.netfilter_message(GET_FLOWS, NLM_F_DUMP, 1, (family, 0), |_| {});
+    request.netfilter_message(GET_FLOWS, NLM_F_DUMP, SINGLE_REQUEST, family, no_attributes);
     socket.send(&request)?;
 
     let mut flows = Vec::new();
-    socket.receive(1, |body| {
+    socket.receive(SINGLE_REQUEST, |body| {
         if let Some(flow) = parse_flow(netfilter_payload(body))
             && matches(&flow)
         {
+            // The netfilter header starts with the flow's own family, which a deletion must name.
             let family = body.first().copied().unwrap_or_default();
             flows.push((family, flow));
         }
@@ -145,11 +155,11 @@ fn delete_matching(
     let mut deleted = 0;
     for (family, flow) in &flows {
         let mut request = Buffer::default();
-        request.netfilter_message(DELETE_FLOW, NLM_F_ACK, 2, (*family, 0), |body| {
-            body.nested(CTA_TUPLE_REPLY, |tuple| tuple.raw(&flow.key));
+        request.netfilter_message(DELETE_FLOW, NLM_F_ACK, DELETE_SEQUENCE, *family, |body| {
+            body.nested(CTA_TUPLE_REPLY, |tuple| tuple.raw(&flow.encoded_reply));
             body.attribute(CTA_ID, &flow.id);
         });
-        match socket.query(&request, 2) {
+        match socket.query(&request, DELETE_SEQUENCE) {
             // The flow expired after it was listed.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {}
             Err(error) => return Err(error),
@@ -163,8 +173,8 @@ fn delete_matching(
 /// the flows of all namespaces.
 fn count_flows(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    request.netfilter_message(GET_STATS, NLM_F_ACK, 1, (ANY_FAMILY, 0), |_| {});
-    let response = socket.query(&request, 1)?;
+    request.netfilter_message(GET_STATS, NLM_F_ACK, SINGLE_REQUEST, ANY_FAMILY, no_attributes);
+    let response = socket.query(&request, SINGLE_REQUEST)?;
 
     match find_attribute(&response, CTA_STATS_GLOBAL_ENTRIES) {
         Some(&[a, b, c, d]) => Ok(u32::from_be_bytes([a, b, c, d])),
@@ -175,7 +185,7 @@ fn count_flows(socket: &Socket) -> io::Result<u32> {
 fn parse_flow(bytes: &[u8]) -> Option<Flow> {
     let mut original = None;
     let mut reply = None;
-    let mut key = Vec::new();
+    let mut encoded_reply = Vec::new();
     let mut id = Vec::new();
     let mut is_in_flight = false;
 
@@ -184,15 +194,15 @@ fn parse_flow(bytes: &[u8]) -> Option<Flow> {
             CTA_TUPLE_ORIG => original = parse_tuple(value),
             CTA_TUPLE_REPLY => {
                 reply = parse_tuple(value);
-                key = value.to_vec();
+                encoded_reply = value.to_vec();
             }
-            CTA_PROTOINFO => is_in_flight = parse_in_flight(value) == Some(true),
+            CTA_PROTOINFO => is_in_flight = parse_in_flight(value).unwrap_or(false),
             CTA_ID => id = value.to_vec(),
             _ => {}
         }
     }
 
-    Some(Flow { original: original?, reply: reply?, is_in_flight, key, id })
+    Some(Flow { original: original?, reply: reply?, is_in_flight, encoded_reply, id })
 }
 
 /// Returns whether a `CTA_PROTOINFO` attribute describes an [`InFlightFlow`], or `None` if the
@@ -218,10 +228,10 @@ fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
     let mut source_port = 0;
     let mut destination_port = 0;
 
-    for (kind, value) in attributes(bytes) {
-        for (part, value) in attributes(value) {
-            match (kind, part) {
-                // The last four bytes of an IPv6 address contain the IPv4 address.
+    // A tuple has two groups of nested attributes: the addresses, and the protocol with its ports.
+    for (group, members) in attributes(bytes) {
+        for (member, value) in attributes(members) {
+            match (group, member) {
                 (CTA_TUPLE_IP, CTA_IP_V4_SRC | CTA_IP_V6_SRC) => source = parse_ipv4(value),
                 (CTA_TUPLE_IP, CTA_IP_V4_DST | CTA_IP_V6_DST) => destination = parse_ipv4(value),
                 (CTA_TUPLE_PROTO, CTA_PROTO_NUM) => protocol = value.first().copied()?,
@@ -241,6 +251,7 @@ fn parse_tuple(bytes: &[u8]) -> Option<Tuple> {
     })
 }
 
+/// Parses an IPv4 address, or the one that is embedded in the last four bytes of an IPv6 address.
 fn parse_ipv4(value: &[u8]) -> Option<Ipv4Addr> {
     value.last_chunk::<4>().copied().map(Ipv4Addr::from)
 }

@@ -87,8 +87,9 @@ pub(crate) enum Field {
     Protocol,
     SourceAddress,
     DestinationAddress,
-    /// The source port followed by the destination port.
-    Ports,
+    /// The source port. The destination port follows it, as in the packet, because nftables can
+    /// compare both at once. A condition on the source port alone tests only the leading two bytes.
+    SourcePort,
     DestinationPort,
     InputName,
     InputIndex,

@@ -9,7 +9,9 @@ use netlink_packet_core::NLM_F_DUMP;
 
 use super::TABLE;
 use super::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
+use crate::netlink::message::{
+    Buffer, SINGLE_REQUEST, Socket, attributes, find_attribute, netfilter_payload,
+};
 
 const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
 const GET_RULE: u16 = nftables_message_type(libc::NFT_MSG_GETRULE);
@@ -115,7 +117,7 @@ fn read_elements(socket: &Socket, family: u8, set: &str) -> io::Result<Vec<Vec<u
     Ok(elements)
 }
 
-/// Adds attributes to an object's digest.
+/// Adds attributes to an object's digest. All rules of a chain are added to one digest, in order.
 fn update_digest<'a>(
     digests: &mut BTreeMap<String, u64>,
     name: String,
@@ -130,7 +132,8 @@ fn update_digest<'a>(
     *digest = hasher.finish();
 }
 
-/// Calls `callback` with the attributes of each object in this crate's table.
+/// Calls `callback` with the attributes of each object in this crate's table. A request for
+/// elements also names their `set`.
 fn dump(
     socket: &Socket,
     kind: u16,
@@ -139,7 +142,7 @@ fn dump(
     mut callback: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netfilter_message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
+    request.netfilter_message(kind, NLM_F_DUMP, SINGLE_REQUEST, family, |body| {
         body.string(NFTA_TABLE_NAME, TABLE);
         if let Some(set) = set {
             body.string(NFTA_SET_ELEM_LIST_SET, set);
@@ -147,7 +150,7 @@ fn dump(
     });
     socket.send(&request)?;
 
-    let result = socket.receive(1, |body| {
+    let result = socket.receive(SINGLE_REQUEST, |body| {
         let object = netfilter_payload(body);
         if string_attribute(object, NFTA_TABLE_NAME).as_deref() == Some(TABLE) {
             callback(object);

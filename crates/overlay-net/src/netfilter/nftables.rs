@@ -1,4 +1,9 @@
 //! Commits transactions to this crate's table in one namespace and detects external modifications.
+//!
+//! After a commit, [`Nftables`] knows the *generation* of the namespace, a counter that every
+//! transaction increments. While it is unchanged, so is the table. A later snapshot, the
+//! *inventory*, also allows a comparison after the generation has changed, which happens whenever
+//! another process modifies any table. Without one, such a change makes the table's state unknown.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +17,7 @@ use super::inventory::Inventory;
 use super::uapi::{NFTA_GEN_ID, nftables_message_type};
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, find_attribute};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute, no_attributes};
 
 const GET_GENERATION: u16 = nftables_message_type(libc::NFT_MSG_GETGEN);
 
@@ -91,8 +96,10 @@ impl Nftables {
             let socket = socket.lock();
             let inventory = Inventory::read(&socket)?;
             // After another transaction, the snapshot may include the changes of another process.
-            let is_own = read_generation(&socket)? == generation;
-            io::Result::Ok(is_own.then_some(inventory))
+            if read_generation(&socket)? != generation {
+                return Ok(None);
+            }
+            io::Result::Ok(Some(inventory))
         });
 
         let inventory = task.await?.context(|| "read nftables rules".to_owned())?;
@@ -111,8 +118,12 @@ impl Nftables {
             let before = read_generation(&socket)?;
             batch.commit(&socket)?;
             let after = read_generation(&socket)?;
-            // A concurrent transaction by another process may have modified the table.
-            io::Result::Ok((after == before.wrapping_add(1)).then_some(after))
+            // If the generation advanced by more than this transaction, another process committed
+            // one concurrently, and may have modified the table.
+            if after != before.wrapping_add(1) {
+                return Ok(None);
+            }
+            io::Result::Ok(Some(after))
         });
 
         let generation = task.await?.context(operation)?;
@@ -148,9 +159,9 @@ fn compare_with_commit(
 /// Returns the ruleset generation of the namespace.
 pub(crate) fn read_generation(socket: &Socket) -> io::Result<u32> {
     let mut request = Buffer::default();
-    let header = (libc::NFPROTO_UNSPEC as u8, 0);
-    request.netfilter_message(GET_GENERATION, NLM_F_ACK, 1, header, |_| {});
-    let response = socket.query(&request, 1)?;
+    let family = libc::NFPROTO_UNSPEC as u8;
+    request.netfilter_message(GET_GENERATION, NLM_F_ACK, SINGLE_REQUEST, family, no_attributes);
+    let response = socket.query(&request, SINGLE_REQUEST)?;
 
     let id = find_attribute(&response, NFTA_GEN_ID).and_then(|value| value.try_into().ok());
     id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("missing generation ID in response"))

@@ -1,5 +1,9 @@
 //! Encodes a rule as a sequence of nftables expressions that pass values through 4-byte registers.
 //! Method names follow nft(8).
+//!
+//! A method named `load_*` or `select_*` puts a value into the first register, where the next
+//! method finds it: `load_saddr().in_set(name)` tests the source address. The parts of a
+//! concatenated key go into consecutive registers.
 
 mod conntrack;
 mod expression;
@@ -11,11 +15,11 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use self::expression::{
-    DESTINATION_ADDRESS, DESTINATION_PORT, FIRST_REGISTER, NO_USER, SOURCE_ADDRESS, TCP_FLAGS,
-    TCP_SYN, VERDICT_REGISTER, VNI,
+    DESTINATION_ADDRESS, DESTINATION_PORT, FIRST_REGISTER, NO_USER, NatTarget, SECOND,
+    SOURCE_ADDRESS, TCP_FLAGS, TCP_SYN, THIRD, VERDICT_REGISTER, VNI,
 };
 use super::uapi::*;
-use crate::netlink::message::Buffer;
+use crate::netlink::message::{Buffer, no_attributes};
 
 /// Name template for anonymous maps. The kernel substitutes the number.
 pub(super) const ANONYMOUS_MAP: &str = "__map%d";
@@ -37,37 +41,37 @@ impl Rule {
 
     /// Matches packets received on the named interface.
     pub fn iifname(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).equals(&pad_ifname(name))
+        self.meta(libc::NFT_META_IIFNAME).equals(&pad_ifname(name))
     }
 
     /// Matches packets received on any interface except `name`.
     pub fn iifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).not_equals(&pad_ifname(name))
+        self.meta(libc::NFT_META_IIFNAME).not_equals(&pad_ifname(name))
     }
 
     /// Matches packets received on an interface with the given name prefix.
     pub fn iifname_prefix(self, prefix: &str) -> Self {
-        self.meta(libc::NFT_META_IIFNAME, 0).equals(prefix.as_bytes())
+        self.meta(libc::NFT_META_IIFNAME).equals(prefix.as_bytes())
     }
 
     /// Matches packets leaving through the named interface.
     pub fn oifname(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).equals(&pad_ifname(name))
+        self.meta(libc::NFT_META_OIFNAME).equals(&pad_ifname(name))
     }
 
     /// Matches packets leaving through any interface except `name`.
     pub fn oifname_is_not(self, name: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(&pad_ifname(name))
+        self.meta(libc::NFT_META_OIFNAME).not_equals(&pad_ifname(name))
     }
 
     /// Matches packets leaving through an interface with the given name prefix.
     pub fn oifname_prefix(self, prefix: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).equals(prefix.as_bytes())
+        self.meta(libc::NFT_META_OIFNAME).equals(prefix.as_bytes())
     }
 
     /// Matches packets leaving through an interface without the given name prefix.
     pub fn oifname_prefix_is_not(self, prefix: &str) -> Self {
-        self.meta(libc::NFT_META_OIFNAME, 0).not_equals(prefix.as_bytes())
+        self.meta(libc::NFT_META_OIFNAME).not_equals(prefix.as_bytes())
     }
 
     pub fn saddr_in_subnet(self, subnet: Ipv4Net) -> Self {
@@ -103,7 +107,7 @@ impl Rule {
 
     /// Matches TCP packets without the SYN flag.
     pub fn tcp_without_syn(self) -> Self {
-        self.tcp().payload(TCP_FLAGS, 0).mask(&[TCP_SYN]).equals(&[0])
+        self.tcp().payload(TCP_FLAGS).mask(&[TCP_SYN]).equals(&[0])
     }
 
     /// Matches packets destined for a socket in this namespace.
@@ -118,7 +122,7 @@ impl Rule {
     /// Matches packets sent by a process in this namespace. Kernel-generated packets have no user
     /// ID.
     pub fn sent_by_process(self) -> Self {
-        self.meta(libc::NFT_META_SKUID, 0).not_equals(&NO_USER.to_ne_bytes())
+        self.meta(libc::NFT_META_SKUID).not_equals(&NO_USER.to_ne_bytes())
     }
 
     /// Matches packets addressed to the local host.
@@ -138,42 +142,45 @@ impl Rule {
             body.be32(NFTA_FIB_RESULT, NFT_FIB_RESULT_OIF);
             body.be32(NFTA_FIB_FLAGS, NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF);
         });
+        // The result is the index of the output interface, which is zero if there is no route.
         route.equals(&[0; 4])
     }
 
     /// Loads the source address as a lookup key.
     pub fn load_saddr(self) -> Self {
-        self.payload(SOURCE_ADDRESS, 0)
+        self.payload(SOURCE_ADDRESS)
     }
 
     /// Loads the destination address as a lookup key.
     pub fn load_daddr(self) -> Self {
-        self.payload(DESTINATION_ADDRESS, 0)
+        self.payload(DESTINATION_ADDRESS)
     }
 
     /// Loads the source and destination addresses as a lookup key.
     pub fn load_saddr_daddr(self) -> Self {
-        self.payload(SOURCE_ADDRESS, 0).payload(DESTINATION_ADDRESS, 1)
+        self.payload(SOURCE_ADDRESS).payload_at(SECOND, DESTINATION_ADDRESS)
     }
 
     /// Loads the protocol and destination port as a lookup key.
     pub fn load_protocol_dport(self) -> Self {
-        self.meta(libc::NFT_META_L4PROTO, 0).payload(DESTINATION_PORT, 1)
+        self.meta(libc::NFT_META_L4PROTO).payload_at(SECOND, DESTINATION_PORT)
     }
 
     /// Loads the destination address, protocol and destination port as a lookup key.
     pub fn load_daddr_protocol_dport(self) -> Self {
-        self.load_daddr().meta(libc::NFT_META_L4PROTO, 1).payload(DESTINATION_PORT, 2)
+        self.load_daddr()
+            .meta_at(SECOND, libc::NFT_META_L4PROTO)
+            .payload_at(THIRD, DESTINATION_PORT)
     }
 
     /// Loads the VXLAN network identifier as a lookup key.
     pub fn load_vni(self) -> Self {
-        self.payload(VNI, 0)
+        self.payload(VNI)
     }
 
     /// Matches if `set` contains the loaded key.
     pub fn in_set(self, set: &str) -> Self {
-        self.lookup(set, None, None)
+        self.lookup(set, no_attributes)
     }
 
     /// Matches if `set` does not contain the loaded key.
@@ -187,33 +194,37 @@ impl Rule {
 
     /// Applies the verdict mapped to the loaded key. Evaluation continues if the key is not found.
     pub fn vmap(self, map: &str) -> Self {
-        self.lookup(map, None, Some(VERDICT_REGISTER))
+        self.lookup(map, |body| body.be32(NFTA_LOOKUP_DREG, VERDICT_REGISTER))
     }
 
     /// Translates the destination to the address and port mapped to the loaded key.
     pub fn dnat_to_map(self, map: &str) -> Self {
-        self.load_from_map(map).dnat_to_loaded(true)
+        self.load_from_map(map).dnat_to_loaded_with_port()
     }
 
     /// Loads the value mapped to the loaded key.
     pub fn load_from_map(self, map: &str) -> Self {
-        self.lookup(map, None, Some(FIRST_REGISTER))
+        self.lookup(map, |body| body.be32(NFTA_LOOKUP_DREG, FIRST_REGISTER))
     }
 
-    /// Translates the destination to the loaded address and, if `has_port` is set, the port in the
-    /// next register.
-    pub fn dnat_to_loaded(self, has_port: bool) -> Self {
-        self.nat(libc::NFT_NAT_DNAT, has_port)
+    /// Translates the destination to the loaded address and the port in the next register.
+    pub fn dnat_to_loaded_with_port(self) -> Self {
+        self.nat(libc::NFT_NAT_DNAT, NatTarget::AddressAndPort)
+    }
+
+    /// Translates the destination address and keeps the port.
+    pub fn dnat_to_address(self, address: Ipv4Addr) -> Self {
+        self.load_constant(&address.octets()).nat(libc::NFT_NAT_DNAT, NatTarget::Address)
     }
 
     /// Translates the destination address and, optionally, the port.
     pub fn dnat_to(self, address: Ipv4Addr, port: Option<u16>) -> Self {
-        self.load_constant(0, &address.octets()).dnat_to_port(port)
+        self.load_constant(&address.octets()).dnat_to_port(port)
     }
 
     /// Translates the destination to the address at the selected index of an anonymous map.
     pub fn dnat_to_indexed(self, map_id: u32, port: Option<u16>) -> Self {
-        self.lookup(ANONYMOUS_MAP, Some(map_id), Some(FIRST_REGISTER)).dnat_to_port(port)
+        self.load_from_anonymous_map(map_id).dnat_to_port(port)
     }
 
     /// Selects an index below `count` in round-robin order.
@@ -232,12 +243,12 @@ impl Rule {
     }
 
     pub fn snat_to(self, address: Ipv4Addr) -> Self {
-        self.load_constant(0, &address.octets()).nat(libc::NFT_NAT_SNAT, false)
+        self.load_constant(&address.octets()).nat(libc::NFT_NAT_SNAT, NatTarget::Address)
     }
 
     /// Translates the source to the address of the output interface.
     pub fn masquerade(self) -> Self {
-        self.expression("masq", |_| {})
+        self.expression("masq", no_attributes)
     }
 
     pub fn reject_with_tcp_reset(self) -> Self {
@@ -250,7 +261,7 @@ impl Rule {
     }
 
     pub fn counter(self) -> Self {
-        self.expression("counter", |_| {})
+        self.expression("counter", no_attributes)
     }
 
     pub fn jump(self, chain: &str) -> Self {

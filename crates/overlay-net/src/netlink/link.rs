@@ -43,6 +43,10 @@ pub const NAME_MAX: usize = 15;
 const READY_MAX_ATTEMPTS: u32 = 2000;
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Prefix lengths that cover a single address.
+const IPV4_HOST_PREFIX_LEN: u8 = 32;
+const IPV6_HOST_PREFIX_LEN: u8 = 128;
+
 /// Alias of the parent interfaces that this crate creates.
 const MANAGED_ALIAS: &str = "managed by swarmd";
 
@@ -252,35 +256,41 @@ impl Links {
     /// Adds an address to a link unless it is already assigned.
     pub async fn add_address(&self, name: &str, address: IpAddr, prefix_len: u8) -> Result<()> {
         let index = self.index(name).await?;
-        self.add_address_by_index(index, address, prefix_len, false).await
+        let request = self.handle.address().add(index, address, prefix_len).replace();
+        request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
-    /// Like [`Links::add_address`], but takes a link index. If `no_prefix_route` is set, the kernel
-    /// does not add a route to the address's subnet.
-    pub(crate) async fn add_address_by_index(
+    /// Adds an address with a prefix of /32 or /128 to a link, without a route.
+    pub(crate) async fn add_host_address(&self, index: u32, address: IpAddr) -> Result<()> {
+        let prefix_len =
+            if address.is_ipv4() { IPV4_HOST_PREFIX_LEN } else { IPV6_HOST_PREFIX_LEN };
+        self.add_address_without_route(index, address, prefix_len).await
+    }
+
+    /// Like [`Links::add_address`], but takes a link index, and the kernel does not add a route to
+    /// the address's subnet.
+    pub(crate) async fn add_address_without_route(
         &self,
         index: u32,
         address: IpAddr,
         prefix_len: u8,
-        no_prefix_route: bool,
     ) -> Result<()> {
-        let mut request = self.handle.address().add(index, address, prefix_len).replace();
-        if no_prefix_route {
-            let mut flags = AddressFlags::Noprefixroute;
-            if address.is_ipv6() {
-                // The managers allocate unique addresses, so duplicate address detection is
-                // unnecessary.
-                flags |= AddressFlags::Nodad;
-            }
-            request.message_mut().attributes.push(AddressAttribute::Flags(flags));
+        let mut flags = AddressFlags::Noprefixroute;
+        if address.is_ipv6() {
+            // The managers allocate unique addresses, so duplicate address detection is
+            // unnecessary.
+            flags |= AddressFlags::Nodad;
         }
 
+        let mut request = self.handle.address().add(index, address, prefix_len).replace();
+        request.message_mut().attributes.push(AddressAttribute::Flags(flags));
         request.execute().await.context(|| format!("add address {address}/{prefix_len}"))
     }
 
     /// Adds an address to a link without a prefix route. Returns whether the address was missing.
     pub(crate) async fn ensure_address(&self, link: u32, address: Ipv4Addr) -> Result<bool> {
-        let mut request = self.handle.address().add(link, IpAddr::V4(address), 32);
+        let mut request =
+            self.handle.address().add(link, IpAddr::V4(address), IPV4_HOST_PREFIX_LEN);
         let flags = AddressAttribute::Flags(AddressFlags::Noprefixroute);
         request.message_mut().attributes.push(flags);
         match request.execute().await.context(|| format!("add address {address}/32")) {
@@ -291,8 +301,10 @@ impl Links {
 
     /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address(&self, link: u32, address: Ipv4Addr) -> Result<()> {
-        let message =
-            AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(address, 32).build();
+        let message = AddressMessageBuilder::<Ipv4Addr>::new()
+            .index(link)
+            .address(address, IPV4_HOST_PREFIX_LEN)
+            .build();
         let result = self.handle.address().del(message).execute().await;
         match result.context(|| format!("delete address {address}")) {
             Err(error) if error.is_not_found() => Ok(()),
@@ -341,6 +353,7 @@ impl Links {
         let mut responses = self.handle.clone().request(request).context(&operation)?;
 
         while let Some(response) = responses.next().await {
+            // An acknowledgment is an error message without a code.
             if let NetlinkPayload::Error(error) = response.payload
                 && error.code.is_some()
             {

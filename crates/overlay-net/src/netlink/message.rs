@@ -1,5 +1,9 @@
 //! Generic netlink message encoding, decoding and socket I/O. Used where the netlink library lacks
 //! support (netfilter) or is too slow (thousands of routes).
+//!
+//! A message is a header followed by attributes, each of which is a length, a type and a value. The
+//! kernel ends its response to a request with an acknowledgment, an error or the end of a dump,
+//! which repeats the request's sequence number.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -23,11 +27,24 @@ const FLAGS_OFFSET: usize = 6;
 const SEQUENCE_OFFSET: usize = 8;
 /// Size of `struct nfgenmsg`, which follows the netlink header in netfilter messages.
 const NETFILTER_HEADER_LEN: usize = 4;
+/// Size of `struct nlattr`, which is the length and the type of an attribute.
+const ATTRIBUTE_HEADER_LEN: usize = 4;
+/// Messages and attributes are padded to a multiple of this many bytes.
+const ALIGNMENT: usize = 4;
 /// Socket send buffer size in bytes. An nftables transaction must fit in a single datagram; this is
 /// enough for about 20,000 services.
 const SEND_BUFFER_SIZE: usize = 32 << 20;
 /// Receive buffer size in bytes. The kernel sends dumps in chunks of at most 32 KiB.
 const RECV_BUFFER_SIZE: usize = 64 << 10;
+
+/// Sequence number of a request that is sent alone. It can be reused, because each response is read
+/// completely before the next request is sent.
+pub(crate) const SINGLE_REQUEST: u32 = 1;
+/// The flags of a message that needs no `NLM_F_*` flag.
+pub(crate) const NO_FLAGS: u16 = 0;
+
+/// The `body` of a message or of a nested attribute that has no attributes.
+pub(crate) fn no_attributes(_: &mut Buffer) {}
 
 /// A growable buffer of encoded messages or attributes.
 #[derive(Clone, Debug, Default)]
@@ -38,22 +55,33 @@ pub(crate) struct Buffer(Vec<u8>);
 pub(crate) struct Socket(OwnedFd);
 
 impl Buffer {
-    /// Appends a netfilter message. `header` contains the family and resource ID, and `body` writes
-    /// the attributes.
+    /// Appends a netfilter message for an `NFPROTO_*` family. `body` writes the attributes.
     pub fn netfilter_message(
         &mut self,
         kind: u16,
         flags: u16,
         sequence: u32,
-        header: (u8, u16),
+        family: u8,
         body: impl FnOnce(&mut Self),
     ) {
-        let (family, resource_id) = header;
-        let [high, low] = resource_id.to_be_bytes();
+        let no_resource = 0;
         self.netlink_message(kind, flags, sequence, |message| {
-            message.raw(&[family, 0, high, low]);
+            message.netfilter_header(family, no_resource);
             body(message);
         });
+    }
+
+    /// Appends the message that begins or ends an nftables transaction.
+    pub fn batch_delimiter(&mut self, kind: libc::c_int, sequence: u32) {
+        self.netlink_message(kind as u16, NO_FLAGS, sequence, |message| {
+            message.netfilter_header(libc::NFPROTO_UNSPEC as u8, libc::NFNL_SUBSYS_NFTABLES as u16);
+        });
+    }
+
+    /// Appends a `struct nfgenmsg`.
+    fn netfilter_header(&mut self, family: u8, resource_id: u16) {
+        self.raw(&[family, libc::NFNETLINK_V0 as u8]);
+        self.raw(&resource_id.to_be_bytes());
     }
 
     /// Appends a message of any type. `body` writes everything that follows the netlink header.
@@ -127,17 +155,19 @@ impl Buffer {
         let start = self.0.len();
         self.attribute_header(kind | NLA_F_NESTED, 0);
         body(self);
+
+        // The length is known only now, so overwrite it in the header.
         let length = (self.0.len() - start) as u16;
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
     }
 
     fn attribute_header(&mut self, kind: u16, length: usize) {
-        self.0.extend(((length + 4) as u16).to_ne_bytes());
+        self.0.extend(((ATTRIBUTE_HEADER_LEN + length) as u16).to_ne_bytes());
         self.0.extend(kind.to_ne_bytes());
     }
 
     fn pad(&mut self) {
-        self.0.resize(self.0.len().next_multiple_of(4), 0);
+        self.0.resize(self.0.len().next_multiple_of(ALIGNMENT), 0);
     }
 }
 
@@ -196,6 +226,11 @@ impl Socket {
         }
     }
 
+    /// Like [`Socket::receive`], for requests that return no data.
+    pub fn wait_for_ack(&self, last: u32) -> io::Result<()> {
+        self.receive(last, |_body| {})
+    }
+
     /// Sends a netfilter request and returns the attributes of the response, or an empty vector if
     /// there is no response.
     pub fn query(&self, request: &Buffer, sequence: u32) -> io::Result<Vec<u8>> {
@@ -214,11 +249,11 @@ pub(crate) fn netfilter_payload(body: &[u8]) -> &[u8] {
 /// Iterates over the attributes of a message (without headers) or a nested attribute.
 pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
-        let head = bytes.get(..4)?;
+        let head = bytes.get(..ATTRIBUTE_HEADER_LEN)?;
         let length = usize::from(u16::from_ne_bytes([head[0], head[1]]));
         let kind = u16::from_ne_bytes([head[2], head[3]]) & NLA_TYPE_MASK;
-        let value = bytes.get(4..length)?;
-        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        let value = bytes.get(ATTRIBUTE_HEADER_LEN..length)?;
+        bytes = bytes.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
         Some((kind, value))
     })
 }
@@ -235,7 +270,7 @@ fn messages(mut bytes: &[u8]) -> impl Iterator<Item = (u16, u32, &[u8])> {
         let kind = u16::from_ne_bytes([*bytes.get(TYPE_OFFSET)?, *bytes.get(TYPE_OFFSET + 1)?]);
         let sequence = read_u32(bytes, SEQUENCE_OFFSET)?;
         let body = bytes.get(HEADER_LEN..length)?;
-        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        bytes = bytes.get(length.next_multiple_of(ALIGNMENT)..).unwrap_or_default();
         Some((kind, sequence, body))
     })
 }

@@ -9,7 +9,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use nix::sys::socket::SockProtocol;
 
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, find_attribute};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute};
 
 // Constants missing from the `libc` crate (linux/{sock,inet}_diag.h, net/tcp_states.h).
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -112,13 +112,14 @@ fn dump(protocol: libc::c_int, states: u32) -> std::io::Result<Vec<TcpSocket>> {
     let mut sockets = Vec::new();
     for family in [IPV4, IPV6] {
         let mut request = Buffer::default();
-        request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, 1, |message| {
+        request.netlink_message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, SINGLE_REQUEST, |message| {
+            // `struct inet_diag_req_v2`, whose fourth byte is padding.
             message.raw(&[family, protocol as u8, EXTENSIONS, 0]);
             message.raw(&states.to_ne_bytes());
             message.raw(&ANY_SOCKET);
         });
         socket.send(&request)?;
-        socket.receive(1, |body| sockets.extend(parse_socket(body)))?;
+        socket.receive(SINGLE_REQUEST, |body| sockets.extend(parse_socket(body)))?;
     }
     Ok(sockets)
 }

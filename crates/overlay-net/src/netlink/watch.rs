@@ -65,7 +65,8 @@ impl Watch {
 
     /// Records that the read has succeeded.
     pub fn finish_read(&mut self) {
-        self.read_at = self.socket.is_some().then(Instant::now);
+        // Without a subscription, later changes would go unnoticed, so the read is never current.
+        self.read_at = if self.socket.is_some() { Some(Instant::now()) } else { None };
     }
 
     pub fn invalidate(&mut self) {

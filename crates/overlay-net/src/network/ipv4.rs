@@ -66,6 +66,8 @@ impl Ipv4Routing {
                 (Ipv4Net::from(endpoint.address), route)
             })
             .collect();
+        // For equal keys, `append` keeps its argument's entry, so the earlier routes take
+        // precedence.
         routes.append(&mut self.routes);
         self.routes = routes;
     }

@@ -68,6 +68,8 @@ impl Ipv6Routing {
             }
         }
 
+        // For equal keys, `append` keeps its argument's entry, so the earlier routes take
+        // precedence.
         routes.append(&mut self.routes);
         self.routes = routes;
     }
@@ -160,12 +162,14 @@ impl Network {
         vxlan: Option<u32>,
         changes: &mut Changes,
     ) -> Result<()> {
-        let changed = differences(&old.routes, &desired.routes);
-        for (to, ..) in changed.filter(|(_, _, new)| new.is_none()) {
-            self.links.delete_route6(*to).await?;
-            changes.record(ObjectKind::Route, to);
+        for (to, _old, new) in differences(&old.routes, &desired.routes) {
+            if new.is_none() {
+                self.links.delete_route6(*to).await?;
+                changes.record(ObjectKind::Route, to);
+            }
         }
 
+        // Only entries on the trunk need deleting. Those of a container disappear with its link.
         let stale = old.neighbors.difference(&desired.neighbors);
         for (link, entry) in stale.filter(|(link, _)| Some(*link) == vxlan) {
             self.links.delete_neighbor6(*link, *entry).await?;
@@ -189,7 +193,7 @@ impl Network {
         let current = self.links.addresses6().await?;
         let desired = self.local_ipv6_addresses(subnet);
         for address in desired.iter().filter(|address| !current.contains(&(lo, **address))) {
-            self.links.add_address_by_index(lo, IpAddr::V6(*address), 128, true).await?;
+            self.links.add_host_address(lo, IpAddr::V6(*address)).await?;
             changes.record(ObjectKind::Address, address);
         }
 

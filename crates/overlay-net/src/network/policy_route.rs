@@ -44,6 +44,7 @@ pub(crate) fn policy_routes(table: &NetworkTable, interfaces: &Interfaces) -> Po
         return routes;
     }
 
+    // Unmarked packets need only the rule, which selects the main table.
     routes.insert(Selector::Unmarked, None);
     if let Some(uplink) = interfaces.uplink {
         let route = Route::Via { gateway: uplink.gateway, link: uplink.index };

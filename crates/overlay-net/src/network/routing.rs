@@ -150,9 +150,12 @@ impl Network {
         let routing = &current.routing;
         let vxlan = current.interfaces.vxlan;
 
-        let changed = differences(&old.ipv4.routes, &routing.ipv4.routes);
-        let stale_routes: Vec<_> =
-            changed.filter(|(_, _, new)| new.is_none()).map(|(to, ..)| *to).collect();
+        let mut stale_routes = Vec::new();
+        for (to, _old, new) in differences(&old.ipv4.routes, &routing.ipv4.routes) {
+            if new.is_none() {
+                stale_routes.push(*to);
+            }
+        }
         removed_addresses.extend(stale_routes.iter().map(Ipv4Net::addr));
         self.delete_flows(removed_addresses).await?;
 
@@ -161,6 +164,7 @@ impl Network {
             changes.record(ObjectKind::Route, to);
         }
 
+        // Only entries on the trunk need deleting. Those of a container disappear with its link.
         let stale_neighbors = old.ipv4.neighbors.difference(&routing.ipv4.neighbors);
         for (link, entry) in stale_neighbors.filter(|(link, _)| Some(*link) == vxlan) {
             self.links.delete_neighbor(*link, *entry).await?;

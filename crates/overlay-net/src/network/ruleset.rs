@@ -27,7 +27,16 @@ pub(crate) fn ruleset(
     table: &NetworkTable,
     node: NodeRuleInputs<'_>,
 ) -> NetworkRules {
-    let uplink = (!record.internal).then(|| uplink::network_end(record.slot));
+    let uplink = if record.internal { None } else { Some(uplink::network_end(record.slot)) };
+
+    // In a node-local network, the gateway address stands for the host.
+    let is_node_local = record.id.starts_with(NODE_LOCAL_PREFIX);
+    let gateway_dnat = if is_node_local && !record.internal {
+        Some((record.gateway, uplink::host_end(record.slot)))
+    } else {
+        None
+    };
+
     let base = BaseConfig {
         subnets: record.subnets().map(|subnet| subnet.trunc()).collect(),
         ipv6: record.ipv6,
@@ -36,8 +45,7 @@ pub(crate) fn ruleset(
         is_routed: record.uplink.egress == Egress::Routed,
         ingress_link: record.ingress.then(|| naming::vxlan(record.vni)),
         isolated_range: table.isolated_range,
-        gateway_dnat: (record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)
-            .then(|| (record.gateway, uplink::host_end(record.slot))),
+        gateway_dnat,
     };
 
     let mut services: BTreeMap<_, _> = table.vips.iter().map(vip_service).collect();
@@ -97,7 +105,9 @@ pub(crate) fn assign_uplink_ports(ports: &[IngressPort]) -> Vec<(IngressPort, u1
 
     for port in ports {
         let mut number = port.published;
-        if !seen.insert((port.protocol, port.published)) {
+        let is_first_use = seen.insert((port.protocol, port.published));
+        if !is_first_use {
+            // Take the highest number that is neither published nor assigned.
             let free = (1..=u16::MAX).rev().find(|free| !used.contains(&(port.protocol, *free)));
             number = free.unwrap_or(number);
             used.insert((port.protocol, number));

@@ -114,11 +114,13 @@ impl Underlay {
     /// between its containers, and relies on MSS clamping.
     pub async fn egress_limit(&self, table: &NetworkTable, mtu: u32) -> Option<u32> {
         let is_jumbo_overlay = table.vni != 0 && mtu > ETHERNET_MTU;
-        let is_exempt = table.mtu.is_some() || table.internal || is_jumbo_overlay;
+        if table.mtu.is_some() || table.internal || is_jumbo_overlay {
+            return None;
+        }
 
         let minimum = if table.ipv6.is_some() { MIN_IPV6_MTU } else { MIN_MTU };
         let limit = self.cache.lock().await.egress_mtu?.max(minimum);
-        (limit < mtu && !is_exempt).then_some(limit)
+        if limit < mtu { Some(limit) } else { None }
     }
 
     /// Returns the container MTU for a network: the requested value, or the largest value that fits
@@ -131,6 +133,7 @@ impl Underlay {
     ) -> Result<u32> {
         let mut cache = self.cache.lock().await;
         self.refresh(links, &mut cache).await?;
+        // A node-local network has no encapsulation and no peers.
         if table.vni == 0 {
             return Ok(table.mtu.unwrap_or(cache.mtu));
         }

@@ -17,7 +17,6 @@ use crate::naming;
 use crate::netlink::link;
 use crate::netlink::link::{Batch, Links, Mac, Neighbor, Neighbor6, Route, Route6, Selector, Veth};
 use crate::netlink::message::Socket;
-use crate::network::LocalEndpointLink;
 use crate::record::NetworkRecord;
 use crate::table::{Attachment, Ipv6Subnet};
 
@@ -82,7 +81,7 @@ impl VethLink<'_> {
 
     /// Returns the MAC address of the container-side end.
     fn mac(&self) -> Mac {
-        LocalEndpointLink::new(self.attachment, self.address, 0).mac
+        self.attachment.mac.unwrap_or_else(|| naming::container_mac(self.address))
     }
 
     /// Adds the secondary addresses and the network's routes to them.
@@ -98,12 +97,12 @@ impl VethLink<'_> {
         for address in self.attachment.extra.iter().copied() {
             match address {
                 IpAddr::V4(address) => {
-                    container.add_address_by_index(eth, address.into(), 32, true).await?;
+                    container.add_host_address(eth, address.into()).await?;
                     router.set_route(Ipv4Net::from(address), Route::Link { link }).await?;
                     router.set_neighbor(link, Neighbor::Address { address, mac }).await?;
                 }
                 IpAddr::V6(address) => {
-                    container.add_address_by_index(eth, address.into(), 128, true).await?;
+                    container.add_host_address(eth, address.into()).await?;
                     router.set_routes6(vec![(address.into(), Route6::Link { link })]).await?;
                     router.set_neighbor6(link, Neighbor6 { address, mac }).await?;
                 }
@@ -135,6 +134,7 @@ impl VethLink<'_> {
         let add = Batch::default().add_veth(&veth);
         let mut result = add.commit(&socket);
         if result.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EEXIST)) {
+            // A crash has left the network-side end behind.
             Batch::default().delete(&name).commit(&socket).context(operation)?;
             result = add.commit(&socket);
         }
@@ -150,6 +150,7 @@ impl VethLink<'_> {
 
         sandbox_ns.enter()?;
         self.configure_container_end(&self.interface).context(operation)?;
+        // The socket still belongs to the network's namespace, in which it was opened.
         link::wait_ready_blocking(&socket, link).context(operation)?;
         Ok(link)
     }
@@ -194,9 +195,7 @@ impl VethLink<'_> {
     }
 
     async fn add_address(&self, container: &Links, link: u32) -> Result<()> {
-        container
-            .add_address_by_index(link, IpAddr::V4(self.address), self.prefix_len(), true)
-            .await
+        container.add_address_without_route(link, IpAddr::V4(self.address), self.prefix_len()).await
     }
 
     /// Returns the prefix length of the subnet that contains the address.
@@ -235,7 +234,7 @@ impl VethLink<'_> {
         let link = container.index(eth).await?;
         let address = subnet.derive_address(self.address);
         let prefix = subnet.subnet.prefix_len();
-        container.add_address_by_index(link, IpAddr::V6(address), prefix, true).await?;
+        container.add_address_without_route(link, IpAddr::V6(address), prefix).await?;
 
         let gateway = subnet.gateway;
         container

@@ -82,8 +82,9 @@ impl NodeNet {
             network.links.delete(&naming::veth(&attachment.network_id, id)).await?;
         }
         if let Some(sandbox) = state.sandboxes.get(id) {
-            Self::delete_lan_links(state, &sandbox.record, sandbox.ns.as_ref(), Some(attachment))
-                .await?;
+            let mut links = state.lan_links(&sandbox.record);
+            links.retain(|link| link.attachment == attachment);
+            Self::delete_lan_links(&links, sandbox.ns.as_ref()).await?;
         }
 
         let sandbox = state.sandbox_mut(id)?;
@@ -123,7 +124,8 @@ impl State {
             return Err(NetError::UnknownSandbox(id.to_owned()));
         };
 
-        let result = self.attach(&mut sandbox, attachment, &[]);
+        let reserved_names = [];
+        let result = self.attach(&mut sandbox, attachment, &reserved_names);
         if result.is_ok() {
             sandbox.ready = false;
         }

@@ -78,7 +78,7 @@ impl NodeNet {
         let _guard = self.inner.state.lock().await;
         let host = &self.inner.host;
         let is_lost = self.inner.underlay.is_address_lost(&host.links).await?;
-        Ok(is_lost.then_some(host.endpoint().address))
+        Ok(if is_lost { Some(host.endpoint().address) } else { None })
     }
 }
 
@@ -118,7 +118,8 @@ fn outermost_subnets(nets: BTreeSet<Ipv4Net>) -> Vec<Ipv4Net> {
     // The set is sorted by address and then prefix length, so a subnet follows the one that
     // contains it.
     for net in nets {
-        if result.last().is_none_or(|last| !last.contains(&net)) {
+        let is_contained = result.last().is_some_and(|last| last.contains(&net));
+        if !is_contained {
             result.push(net);
         }
     }

@@ -7,9 +7,18 @@ use crate::change::Changes;
 use crate::error::Result;
 use crate::firewall::{self, FirewallBlock, Forwarding, Listener};
 use crate::table::Protocol;
+use crate::tunnel::encrypted_port;
 
 /// Maximum number of peer addresses that the firewall's rules are evaluated for.
 const MAX_SAMPLED_PEERS: usize = 8;
+
+/// The condition under which the host must forward container traffic.
+#[derive(PartialEq, Eq)]
+enum ForwardingNeed {
+    IfNodeHasNetworks,
+    /// A network is about to be created.
+    Always,
+}
 
 impl NodeNet {
     /// Returns the container and cluster traffic that the host's firewall drops, after any pending
@@ -28,13 +37,14 @@ impl NodeNet {
             interface: None,
             sources: vec![None],
         }));
-        self.find_blocks(false, &listeners).await
+        self.find_blocks(ForwardingNeed::IfNodeHasNetworks, &listeners).await
     }
 
     /// Prepares the host's firewall for a container with published ports, and returns the chains
     /// that still drop its traffic.
     pub async fn prepare_forwarding(&self) -> Result<Vec<FirewallBlock>> {
-        self.find_blocks(true, &[]).await
+        let listeners = [];
+        self.find_blocks(ForwardingNeed::Always, &listeners).await
     }
 
     /// Adds the accept rules to the host's firewall if the node has networks, and otherwise removes
@@ -53,12 +63,14 @@ impl NodeNet {
 
     async fn find_blocks(
         &self,
-        expects_network: bool,
+        need: ForwardingNeed,
         listeners: &[Listener],
     ) -> Result<Vec<FirewallBlock>> {
         let mut host_firewall = self.inner.firewall.lock().await;
         let mut forwarding = self.forwarding().await?;
-        forwarding.is_needed |= expects_network;
+        if need == ForwardingNeed::Always {
+            forwarding.is_needed = true;
+        }
         host_firewall.reconcile(&forwarding).await?;
 
         let tables = host_firewall.tables();
@@ -84,6 +96,7 @@ impl NodeNet {
         let peers = state.peer_addresses.iter().flatten().take(MAX_SAMPLED_PEERS);
         let mut sources: Vec<_> = peers.copied().map(Some).collect();
         if sources.is_empty() {
+            // No peer is known yet, so evaluate the rules for an unknown sender.
             sources.push(None);
         }
 
@@ -94,11 +107,12 @@ impl NodeNet {
         {
             ports.push((Protocol::Tcp, tcp.port()));
         }
+        let vxlan_port = self.inner.host.endpoint().vxlan_port;
         let mut records = state.networks.values().map(|network| &network.record);
         if records.any(|record| record.vni != 0 && !record.encrypted) {
-            ports.push((Protocol::Udp, self.data_path_port(false)));
+            ports.push((Protocol::Udp, vxlan_port));
         }
-        ports.push((Protocol::Udp, self.data_path_port(true)));
+        ports.push((Protocol::Udp, encrypted_port(vxlan_port)));
 
         let listeners = ports.into_iter().map(|(protocol, port)| Listener {
             protocol,

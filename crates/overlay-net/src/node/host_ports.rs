@@ -120,7 +120,7 @@ impl NodeNet {
         }
 
         let target = (attachment.network_id.as_str(), require_ipv4("address", attachment.address)?);
-        let mut allocator = PortAllocator::new(id, target, state.gateway_aliases(false));
+        let mut allocator = PortAllocator::new(id, target, state.gateway_aliases());
         for (port, uplink_port) in assign_uplink_ports(&state.ingress_ports) {
             allocator.add_service_port(port.protocol, port.published, uplink_port);
         }

@@ -10,6 +10,7 @@ use crate::link_options::Egress;
 use crate::netfilter::conntrack::Flow;
 use crate::netfilter::nftables::TableState;
 use crate::network::{Host, assign_uplink_ports};
+use crate::record::NetworkRecord;
 use crate::rules::host::{DataPath, HostRules};
 use crate::table::{HostPort, NODE_LOCAL_PREFIX, Protocol};
 use crate::tunnel::encrypted_port;
@@ -75,19 +76,26 @@ fn is_stale(flow: &Flow, changed: &UdpPorts) -> bool {
     changed.range(first..=last).any(|(_, target)| is_untranslated || *target == server)
 }
 
+fn gateway_alias(record: &NetworkRecord) -> (Ipv4Addr, Ipv4Addr) {
+    (record.gateway, uplink::host_end(record.slot))
+}
+
 impl State {
-    /// Maps the gateways of node-local networks to the host address that they stand for. With
-    /// `reachable_only`, omits the networks that overlap a host route, whose gateway addresses may
-    /// belong to other machines.
-    pub(super) fn gateway_aliases(&self, reachable_only: bool) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
-        let mut aliases = BTreeMap::new();
-        for record in self.networks.values().map(|network| &network.record) {
-            let has_alias = record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal;
-            if has_alias && (record.reachable || !reachable_only) {
-                aliases.insert(record.gateway, uplink::host_end(record.slot));
-            }
-        }
-        aliases
+    /// Maps the gateways of node-local networks to the host address that they stand for.
+    pub(super) fn gateway_aliases(&self) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+        self.aliased_networks().map(gateway_alias).collect()
+    }
+
+    /// Like [`State::gateway_aliases`], but omits the networks that overlap a host route, whose
+    /// gateway addresses may belong to other machines.
+    fn reachable_gateway_aliases(&self) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+        self.aliased_networks().filter(|record| record.reachable).map(gateway_alias).collect()
+    }
+
+    /// Returns the networks whose gateway address stands for the host.
+    fn aliased_networks(&self) -> impl Iterator<Item = &NetworkRecord> {
+        let records = self.networks.values().map(|network| &network.record);
+        records.filter(|record| record.id.starts_with(NODE_LOCAL_PREFIX) && !record.internal)
     }
 
     /// Returns the data-path configuration, or `None` until the other nodes have been received.
@@ -111,7 +119,7 @@ impl State {
         let has_networks = !self.networks.is_empty();
         let mut rules = HostRules {
             has_networks,
-            gateways: self.gateway_aliases(true),
+            gateways: self.reachable_gateway_aliases(),
             ..HostRules::default()
         };
 

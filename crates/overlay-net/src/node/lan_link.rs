@@ -23,7 +23,7 @@ const LINK_LOCAL_PREFIX_LEN6: u8 = 64;
 pub(super) struct LanLink<'a> {
     sandbox_id: &'a str,
     network: &'a LanNetwork,
-    attachment: &'a Attachment,
+    pub attachment: &'a Attachment,
     address: Ipv4Addr,
     /// Name of the link in the container.
     interface: String,
@@ -122,19 +122,11 @@ impl NodeNet {
         Ok(())
     }
 
-    /// Deletes the selected LAN links of a sandbox. A namespace is destroyed asynchronously, and
-    /// until then its links would prevent the next container from using the same IP or MAC address.
-    pub(super) async fn delete_lan_links(
-        state: &State,
-        record: &SandboxRecord,
-        ns: Option<&NetNs>,
-        only: Option<&Attachment>,
-    ) -> Result<()> {
+    /// Deletes LAN links from a sandbox's namespace, if it has one. A namespace is destroyed
+    /// asynchronously, and until then its links would prevent the next container from using the
+    /// same IP or MAC address.
+    pub(super) async fn delete_lan_links(links: &[LanLink<'_>], ns: Option<&NetNs>) -> Result<()> {
         let Some(ns) = ns else { return Ok(()) };
-        let mut links = state.lan_links(record);
-        if let Some(only) = only {
-            links.retain(|link| link.attachment == only);
-        }
         if links.is_empty() {
             return Ok(());
         }
@@ -157,8 +149,10 @@ impl NodeNet {
         let network_id = &link.attachment.network_id;
         let parent = self.prepare_parent(state, link.sandbox_id, network_id, options).await?;
 
-        let derived = options.kind.has_own_mac().then(|| naming::container_mac(link.address));
-        let mac = link.attachment.mac.or(derived);
+        let mac = match link.attachment.mac {
+            None if options.kind.has_own_mac() => Some(naming::container_mac(link.address)),
+            requested => requested,
+        };
 
         // A crash may have left the link behind.
         let name = link.temporary_name();
@@ -202,8 +196,8 @@ impl LanLink<'_> {
     }
 
     fn is_configured(&self, observed: &NamespaceState) -> bool {
-        let Some(&(index, true)) = observed.links.get(&self.interface) else { return false };
-        if !observed.addresses.contains(&(index, self.address.into())) {
+        let Some(&(index, is_up)) = observed.links.get(&self.interface) else { return false };
+        if !is_up || !observed.addresses.contains(&(index, self.address.into())) {
             return false;
         }
 
@@ -222,6 +216,7 @@ impl LanLink<'_> {
             let prefix_len = match address {
                 IpAddr::V4(_) => LINK_LOCAL_PREFIX_LEN,
                 IpAddr::V6(address) if address.is_unicast_link_local() => LINK_LOCAL_PREFIX_LEN6,
+                // This is the static address, which `configure_ipv6` adds.
                 IpAddr::V6(_) => continue,
             };
             container.add_address(name, address, prefix_len).await?;
@@ -238,9 +233,7 @@ impl LanLink<'_> {
     async fn configure_ipv6(&self, container: &Links, ipv6: Ipv6Subnet) -> Result<()> {
         let link = container.index(&self.interface).await?;
         let address = self.address6(ipv6);
-        container
-            .add_address_by_index(link, address.into(), ipv6.subnet.prefix_len(), true)
-            .await?;
+        container.add_address_without_route(link, address.into(), ipv6.subnet.prefix_len()).await?;
 
         let mut routes = vec![(ipv6.subnet.trunc(), Route6::Link { link })];
         let existing = Links::read_namespace(container.ns()).await?.routes6;

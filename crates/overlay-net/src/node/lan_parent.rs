@@ -24,7 +24,11 @@ impl NodeNet {
         let Some(name) = &options.parent else { return Ok(()) };
         let link = match host.find(name).await? {
             Some(link) => link,
-            None => self.find_vlan_base(name).await?.0,
+            // The parent would be created as a VLAN, so its base interface must be up.
+            None => {
+                let (base, _vlan_id) = self.find_vlan_base(name).await?;
+                base
+            }
         };
         require_up(&link)
     }

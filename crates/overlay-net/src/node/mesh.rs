@@ -93,6 +93,7 @@ impl NodeNet {
         };
 
         let host = &self.inner.host;
+        let vxlan_port = host.endpoint().vxlan_port;
         let probe = Probe {
             ns: network.ns().clone(),
             host_ns: host.links.ns().clone(),
@@ -100,7 +101,7 @@ impl NodeNet {
             mtu: network.record.mtu,
             node_address: table.node_address,
             targets: table.peers.iter().filter_map(probe_target).collect(),
-            spoof_ports: [false, true].map(|encrypted| self.data_path_port(encrypted)),
+            spoof_ports: [vxlan_port, encrypted_port(vxlan_port)],
         };
 
         drop(state);

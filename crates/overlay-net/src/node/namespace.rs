@@ -1,5 +1,8 @@
 //! Creates the network namespaces of new sandboxes. A namespace has no pin or record until a
 //! sandbox adopts it, so it is created without the node's lock and cannot outlive the daemon.
+//!
+//! A *spare* is a namespace that was created ahead of time, so that the next sandbox need not wait
+//! for one. Spares are owned by the host's user namespace.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -68,7 +71,8 @@ impl NamespaceFactory {
             return Ok(None);
         }
 
-        let (namespace, mut spares) = create_namespace(spares, None).await?;
+        let userns = None;
+        let (namespace, mut spares) = create_namespace(spares, userns).await?;
         let expiry = Instant::now() + SPARE_LIFETIME;
         spares.push_back((expiry, namespace));
         Ok(Some(expiry))
@@ -128,6 +132,7 @@ impl State {
         id: &str,
         config: UsernsConfig,
     ) -> Result<Arc<ReservedIds>> {
+        // Reservations whose holders are gone have either failed or moved into a sandbox's record.
         self.reserved_ids.retain(|ids| ids.strong_count() > 0);
         let pending: Vec<_> = self.reserved_ids.iter().filter_map(Weak::upgrade).collect();
 

@@ -1,4 +1,8 @@
 //! Selects and reserves the host ports of a sandbox, in time linear in the number of ports.
+//!
+//! A connection to a *published* port on the host is first forwarded to an *uplink port* on the
+//! network's end of the uplink, and from there to the container's *target* port. The uplink port is
+//! normally the published number, and a *spare* one if that is taken.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -79,14 +83,21 @@ impl PortAllocator {
             return Err(NetError::Invalid(format!("invalid target port 0 for sandbox {id}")));
         }
 
-        let address = host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
-        let gateway_alias = address.and_then(|address| self.gateways.get(&address).copied());
+        let (address, gateway_alias) = match host_ip {
+            Some(ip) => {
+                let address = require_ipv4("host ip", ip)?;
+                (Some(address), self.gateways.get(&address).copied())
+            }
+            None => (None, None),
+        };
+        // No host interface has a gateway's address, so its alias is bound instead.
+        let bind_address = gateway_alias.or(address);
 
         let cursor_key = (host_ip, protocol, range.published);
         let start = self.cursors.get(&cursor_key).copied().unwrap_or(first);
         let mut port = HostPort { host_ip, published: start, target, protocol };
         let reservation = loop {
-            match self.try_reserve(&port, gateway_alias.or(address)) {
+            match self.try_reserve(&port, bind_address) {
                 Err(NetError::PortInUse { .. }) if port.published < last => port.published += 1,
                 result => break result?,
             }
@@ -136,6 +147,7 @@ impl PortAllocator {
     fn uplink_port(&mut self, port: &HostPort) -> Result<u16> {
         let count = self.spare_counts.entry(port.protocol).or_default();
         let mut candidate = port.published;
+        // Spare ports wrap around after 65535, and 0 is not a valid port.
         while candidate == 0 || self.uplink_ports.contains(&(port.protocol, candidate)) {
             candidate = FIRST_SPARE_PORT.wrapping_add(*count);
             *count = count.checked_add(1).ok_or_else(|| {

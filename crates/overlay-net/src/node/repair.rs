@@ -41,8 +41,10 @@ impl Repair {
     /// Returns `None` if no repair was needed.
     fn new(resource: String, outcome: Result<Changes>) -> Option<Self> {
         let outcome = outcome.map(Changes::into_repairs);
-        let is_empty = matches!(&outcome, Ok(changes) if changes.is_empty());
-        (!is_empty).then_some(Self { resource, outcome })
+        if outcome.as_ref().is_ok_and(Vec::is_empty) {
+            return None;
+        }
+        Some(Self { resource, outcome })
     }
 }
 
@@ -192,12 +194,11 @@ impl NodeNet {
         state.watch.begin_read(self.inner.host.links.ns(), Groups::HOST).await?;
 
         let mut settings = sysctl::host_settings();
-        for network in state
-            .networks
-            .values()
-            .filter(|network| !network.record.internal && network.table.is_some())
-        {
-            settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
+        for network in state.networks.values() {
+            // A network that was only restored has no table, and may not have its uplink yet.
+            if !network.record.internal && network.table.is_some() {
+                settings.extend(sysctl::host_uplink_settings(&naming::uplink(&network.record.id)));
+            }
         }
         for path in sysctl::restore(self.inner.host.links.ns(), settings).await? {
             changes.record(ObjectKind::Sysctl, path);

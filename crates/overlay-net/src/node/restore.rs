@@ -31,7 +31,7 @@ impl NodeNet {
     /// restored without interruption. To verify and repair them, call [`NodeNet::apply`] for each
     /// network and then [`NodeNet::create_sandbox`] for each container.
     pub async fn open(config: NetConfig) -> Result<Self> {
-        let underlay = require_ipv4("data path", config.data_path_address)?;
+        let address = require_ipv4("data path", config.data_path_address)?;
         let host_ns = match &config.host_netns {
             Some(path) => NetNs::open(path)?,
             None => NetNs::current()?,
@@ -68,12 +68,12 @@ impl NodeNet {
             Launcher { command: config.tunnel_command, dir: records.tunnel_dir(), host_ns };
         let tunnel = Tunnel::new(launcher, records.load_keyring().await?, restored_vnis);
 
-        let underlay_cache = Underlay::open(&links, underlay).await?;
-        let endpoint = LocalEndpoint { address: underlay, vxlan_port: config.vxlan_port };
+        let underlay = Underlay::open(&links, address).await?;
+        let endpoint = LocalEndpoint { address, vxlan_port: config.vxlan_port };
         let inner = Inner {
             host: Host::new(links, endpoint),
             records,
-            underlay: underlay_cache,
+            underlay,
             tunnel,
             state: Mutex::new(state),
             firewall: Mutex::new(firewall),
@@ -132,7 +132,10 @@ fn restore_reservations(id: &str, ports: &[BoundPort]) -> Vec<Reservation> {
 
 fn restore_reservation(bound: &BoundPort) -> Result<Reservation> {
     let port = bound.port;
-    let address = port.host_ip.map(|ip| require_ipv4("host ip", ip)).transpose()?;
+    let address = match port.host_ip {
+        Some(ip) => Some(require_ipv4("host ip", ip)?),
+        None => None,
+    };
     reserve(bound.gateway_alias.or(address), port.protocol, port.published)
 }
 

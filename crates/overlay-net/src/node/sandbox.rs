@@ -1,5 +1,11 @@
 //! Container network namespaces (sandboxes). Deletion runs in the background because the kernel
 //! takes about 40 ms per link.
+//!
+//! A sandbox is *registered* once its record is saved, so that a later daemon can find it after a
+//! crash. It is then *built*: it gets its namespace, links and rules, and becomes *ready*. A change
+//! of its attachments or a restart of the daemon clears that flag, and the next
+//! [`NodeNet::ensure_sandbox`] builds the missing parts. *Tearing down* removes it from the state
+//! and the rules at once, and lists it as *deleting* until its kernel objects are gone.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -186,8 +192,8 @@ impl NodeNet {
         };
         let ns = spawn_blocking(pin_namespace).await??;
 
-        // A sandbox without networks may never get a resolver. Otherwise, its sockets are bound
-        // again.
+        // Keep the DNS sockets for the resolver, unless the sandbox has no network and may never
+        // get one. If it does later, `open_resolver_sockets` binds new sockets.
         if record.attachments().next().is_some() {
             self.inner.resolver_sockets.lock().insert(record.id.clone(), resolver_sockets);
         }
@@ -320,7 +326,7 @@ impl NodeNet {
         let record = sandbox.record;
         self.inner.resolver_sockets.lock().remove(id);
 
-        let deleted = Self::delete_lan_links(state, &record, sandbox.ns.as_ref(), None).await;
+        let deleted = Self::delete_lan_links(&state.lan_links(&record), sandbox.ns.as_ref()).await;
         if let Err(error) = deleted {
             // The links disappear together with the namespace.
             tracing::warn!(sandbox = id, %error, "failed to delete LAN links of sandbox");
@@ -404,9 +410,13 @@ impl NodeNet {
     async fn lock_after_deletion(&self, id: &str) -> MutexGuard<'_, State> {
         loop {
             let state = self.inner.state.lock().await;
-            // A closed channel belongs to a deletion whose task has ended.
-            let pending = state.deleting.get(id).filter(|done| done.has_changed().is_ok());
-            let Some(mut done) = pending.cloned() else { return state };
+            // The channel is closed, and `has_changed` fails, once the deletion's task has ended.
+            let Some(done) = state.deleting.get(id) else { return state };
+            if done.has_changed().is_err() {
+                return state;
+            }
+
+            let mut done = done.clone();
             drop(state);
             // No values are sent on the channel. `changed` fails once it is closed.
             while done.changed().await.is_ok() {}
@@ -532,7 +542,9 @@ impl State {
         for sandbox in self.sandboxes.values() {
             let (ingress, others): (Vec<_>, Vec<_>) =
                 sandbox.record.attachments().partition(|attachment| self.is_ingress(attachment));
-            if others.is_empty() || others.iter().any(|attachment| self.is_external(attachment)) {
+            let is_isolated =
+                !others.is_empty() && !others.iter().any(|attachment| self.is_external(attachment));
+            if !is_isolated {
                 continue;
             }
 

@@ -72,13 +72,14 @@ impl HostRules {
         batch.add_timeout(MAX_IDLE_POLICY, MAX_IDLE_SECS);
         self.add_sets(&mut batch);
 
-        batch.add_chain("prerouting", Some(PREROUTING));
+        batch.add_base_chain("prerouting", PREROUTING);
         // A neighbor can send packets to 127.0.0.1. The kernel drops them only if they are not
         // translated.
         batch.add_rule("prerouting", &Rule::new().daddr_in_subnet(uplink::LOOPBACK).accept());
         self.add_dnat_rules(&mut batch, "prerouting", Rule::new().iifname_prefix(UPLINK_PREFIX));
 
-        batch.add_chain("output", Some(OUTPUT));
+        batch.add_base_chain("output", OUTPUT);
+        // All packets in this chain come from the host, so they need no further match.
         self.add_dnat_rules(&mut batch, "output", Rule::new());
 
         guard::add_filter_chains(&mut batch, self.data_path.as_ref());
@@ -97,12 +98,12 @@ impl HostRules {
                 (Some(_), ..) => specific.push(port_element(key, target)),
             }
         }
-        batch.add_set(PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
-        batch.add_set(ADDRESS_PORTS_MAP, ADDRESS_PROTOCOL_PORT, Some(ADDRESS_PORT));
+        batch.add_map(PORTS_MAP, PROTOCOL_PORT, ADDRESS_PORT);
+        batch.add_map(ADDRESS_PORTS_MAP, ADDRESS_PROTOCOL_PORT, ADDRESS_PORT);
         batch.add_elements(PORTS_MAP, &wildcard);
         batch.add_elements(ADDRESS_PORTS_MAP, &specific);
 
-        batch.add_set(GATEWAYS_SET, IPV4_ADDR, None);
+        batch.add_set(GATEWAYS_SET, IPV4_ADDR);
         let gateways = self.gateways.keys().map(|ip| (ip.octets().to_vec(), ElementData::None));
         batch.add_elements(GATEWAYS_SET, &gateways.collect::<Vec<_>>());
     }
@@ -123,7 +124,7 @@ impl HostRules {
         batch.add_rule(chain, &dnat_by_port(to_gateway));
         for (gateway, host) in &self.gateways {
             let rule = from_local.clone().daddr_in_subnet((*gateway).into());
-            batch.add_rule(chain, &rule.dnat_to(*host, None));
+            batch.add_rule(chain, &rule.dnat_to_address(*host));
         }
     }
 }
@@ -133,7 +134,7 @@ fn dnat_by_address_and_port(rule: Rule) -> Rule {
     rule.load_daddr_protocol_dport()
         .load_from_map(ADDRESS_PORTS_MAP)
         .ct_timeout(MAX_IDLE_POLICY)
-        .dnat_to_loaded(true)
+        .dnat_to_loaded_with_port()
 }
 
 /// Extends `rule` to forward the ports that are published on all host addresses.
@@ -141,19 +142,19 @@ fn dnat_by_port(rule: Rule) -> Rule {
     rule.load_protocol_dport()
         .load_from_map(PORTS_MAP)
         .ct_timeout(MAX_IDLE_POLICY)
-        .dnat_to_loaded(true)
+        .dnat_to_loaded_with_port()
 }
 
 /// Clamps the TCP MSS to the route of each connection, which may be narrower than the default
 /// route. Path MTU discovery fails on networks that drop ICMP.
 fn add_mss_clamp_chain(batch: &mut Batch) {
-    batch.add_chain("clamp", Some(CLAMP));
+    batch.add_base_chain("clamp", CLAMP);
     batch.add_rule("clamp", &Rule::new().iifname_prefix(UPLINK_PREFIX).clamp_mss());
     batch.add_rule("clamp", &Rule::new().oifname_prefix(UPLINK_PREFIX).clamp_mss());
 }
 
 fn add_masquerade_rules(batch: &mut Batch, source_addresses: &BTreeMap<Ipv4Addr, Ipv4Addr>) {
-    batch.add_chain("postrouting", Some(POSTROUTING));
+    batch.add_base_chain("postrouting", POSTROUTING);
 
     // Host connections to a loopback address that were redirected to a container.
     let loopback = Rule::new().saddr_in_subnet(uplink::LOOPBACK).oifname_prefix(UPLINK_PREFIX);

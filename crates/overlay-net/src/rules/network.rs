@@ -98,10 +98,10 @@ impl NetworkRules {
         let mut batch = Batch::new();
         batch.reset_table();
 
-        batch.add_set(VIPS_MAP, IPV4_ADDR, Some(VERDICT));
-        batch.add_set(INGRESS_MAP, PROTOCOL_PORT, Some(VERDICT));
-        batch.add_set(HOST_PORTS_MAP, PROTOCOL_PORT, Some(ADDRESS_PORT));
-        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
+        batch.add_map(VIPS_MAP, IPV4_ADDR, VERDICT);
+        batch.add_map(INGRESS_MAP, PROTOCOL_PORT, VERDICT);
+        batch.add_map(HOST_PORTS_MAP, PROTOCOL_PORT, ADDRESS_PORT);
+        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR);
         if self.base.ingress_link.is_some() {
             ingress::add_sets(&mut batch);
         }
@@ -160,8 +160,8 @@ impl BaseConfig {
             add_isolation_chain(batch, range);
         }
 
-        batch.add_chain("prerouting", Some(PREROUTING));
-        batch.add_chain("postrouting", Some(POSTROUTING));
+        batch.add_base_chain("prerouting", PREROUTING);
+        batch.add_base_chain("postrouting", POSTROUTING);
         self.add_dnat_rules(batch);
         self.add_snat_rules(batch);
     }
@@ -181,7 +181,7 @@ impl BaseConfig {
 
         if let Some((gateway, host)) = self.gateway_dnat {
             let to_gateway = Rule::new().daddr_in_subnet(gateway.into());
-            batch.add_rule("prerouting", &to_gateway.dnat_to(host, None));
+            batch.add_rule("prerouting", &to_gateway.dnat_to_address(host));
         }
 
         batch.add_rule("prerouting", &Rule::new().load_daddr().vmap(VIPS_MAP));
@@ -279,14 +279,14 @@ fn timeout_name(seconds: u32) -> String {
 
 /// Clamps the TCP MSS to the route MTU, in case an endpoint overestimates the path MTU.
 fn add_mss_clamp_chain(batch: &mut Batch) {
-    batch.add_chain("clamp", Some(CLAMP_HOOK));
+    batch.add_base_chain("clamp", CLAMP_HOOK);
     batch.add_rule("clamp", &Rule::new().clamp_mss());
 }
 
 /// Rejects packets between containers if either address is in `range`. Reverse path filtering on
 /// the container links prevents source address spoofing.
 fn add_isolation_chain(batch: &mut Batch, range: Ipv4Net) {
-    batch.add_chain("isolate", Some(FORWARD));
+    batch.add_base_chain("isolate", FORWARD);
     let between_containers = Rule::new().iifname_is_not(UPLINK_PEER).oifname_is_not(UPLINK_PEER);
     batch.add_rule("isolate", &between_containers.clone().saddr_in_subnet(range).reject());
     batch.add_rule("isolate", &between_containers.daddr_in_subnet(range).reject());
@@ -315,7 +315,7 @@ fn update_services(batch: &mut Batch, delta: &ServiceDelta<'_>) {
         let chain = frontend.chain_name();
         match previous {
             Some(_) => batch.flush_chain(&chain),
-            None => batch.add_chain(&chain, None),
+            None => batch.add_chain(&chain),
         }
         backends.add_rules(batch, &chain);
     }

@@ -38,16 +38,18 @@ pub(crate) fn resolver_rules(Resolver { address, query_port, listen_port }: Reso
     let mut batch = Batch::new();
     batch.new_table();
     for (chain, hook) in [(RESOLVER_CHAIN, INPUT), (RESOLVER_NAT_CHAIN, OUTPUT)] {
-        batch.add_chain(chain, Some(hook));
+        batch.add_base_chain(chain, hook);
         batch.flush_chain(chain);
     }
 
-    // Payload rewriting would avoid conntrack, but is not permitted in a user namespace.
+    // Rewriting the port in the packet would avoid conntrack, but the kernel does not permit that
+    // in a user namespace, so NAT is used.
     let udp_query = Rule::new().udp_to(address, query_port);
     let tcp_query = Rule::new().tcp_to(address, query_port);
     batch.add_rule(RESOLVER_NAT_CHAIN, &udp_query.dnat_to(address, Some(listen_port)));
     batch.add_rule(RESOLVER_NAT_CHAIN, &tcp_query.dnat_to(address, Some(listen_port)));
 
+    // Drop a query instead of rejecting it while the resolver's socket does not exist.
     let redirected = Rule::new().udp_to(address, listen_port);
     batch.add_rule(RESOLVER_CHAIN, &redirected.clone().has_socket().accept());
     batch.add_rule(RESOLVER_CHAIN, &redirected.drop());
@@ -60,7 +62,7 @@ pub(crate) fn redirect_rules(target: SocketAddrV4, proxy_port: u16) -> Batch {
     let chain = format!("port-{}", target.port());
     let mut batch = Batch::new();
     batch.new_table();
-    batch.add_chain(&chain, Some(PREROUTING));
+    batch.add_base_chain(&chain, PREROUTING);
     batch.flush_chain(&chain);
 
     let client = Rule::new().iifname_prefix(ETH_PREFIX).tcp_to(*target.ip(), target.port());

@@ -42,6 +42,14 @@ pub(super) fn desired_mesh(
     }
 }
 
+/// The epochs of the two keys of a pair. In the derived order, a pair is as new as its older key,
+/// and the newer key breaks ties.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct PairEpochs {
+    older: u64,
+    newer: u64,
+}
+
 /// Returns the key pairs for a peer, newest first. There are several until both nodes have received
 /// each other's newest key.
 fn key_pairs(
@@ -57,19 +65,24 @@ fn key_pairs(
             let Some(shared_key) = shared_key(secrets, *local_key, *peer_key) else { continue };
             let pair =
                 protocol::KeyPair { local: local_key.public, peer: peer_key.public, shared_key };
-            let epochs = (local_key.epoch.min(peer_key.epoch), local_key.epoch.max(peer_key.epoch));
+            let epochs = PairEpochs {
+                older: local_key.epoch.min(peer_key.epoch),
+                newer: local_key.epoch.max(peer_key.epoch),
+            };
             pairs.push((epochs, pair));
         }
     }
 
-    // A pair is as new as the older of its two keys. The newer key breaks ties.
     pairs.sort_by_key(|(epochs, _)| Reverse(*epochs));
 
     // The older pairs are obsolete once the peer has a key of our newest epoch and our newest key
     // has had time to reach the peer.
-    let best_epochs = pairs.first().map(|(epochs, _)| *epochs);
-    let newest_epochs = keyring.keys.first().map(|key| (key.epoch, key.epoch));
-    if keyring.is_distributed(now) && best_epochs == newest_epochs {
+    if let Some((best, _)) = pairs.first()
+        && let Some(newest_key) = keyring.keys.first()
+        && best.older == newest_key.epoch
+        && best.newer == newest_key.epoch
+        && keyring.is_distributed(now)
+    {
         pairs.truncate(1);
     }
 

@@ -79,7 +79,7 @@ impl Process {
     }
 
     fn send_differences(&mut self) -> Result<Status> {
-        let mut status = request(&mut self.instance, &Request::Status, None)?;
+        let mut status = request(&mut self.instance, &Request::Status)?;
         if status.version != VERSION {
             if !self.can_replace_process() {
                 return Ok(status);
@@ -91,13 +91,13 @@ impl Process {
                 "replacing swarmd-wireguard with a different version"
             );
             stop(&mut self.instance)?;
-            status = request(&mut self.instance, &Request::Status, None)?;
+            status = request(&mut self.instance, &Request::Status)?;
         }
 
         if let Some((digest, mesh)) = &self.mesh
             && status.mesh != *digest
         {
-            status = request(&mut self.instance, &Request::Mesh(mesh.clone()), None)?;
+            status = request(&mut self.instance, &Request::Mesh(mesh.clone()))?;
         }
 
         let reported = status.networks.clone();
@@ -106,9 +106,10 @@ impl Process {
             let current = reported.get(&vni).cloned().unwrap_or_default();
             if current.digest != network.digest {
                 let update = Request::Network(network.table.clone());
-                status = request(&mut self.instance, &update, None)?;
+                status = request(&mut self.instance, &update)?;
             }
 
+            // The process does not have this TAP device open, for example because it was recreated.
             let (device, ns) = &network.device;
             if current.device != *device {
                 let name = naming::vxlan(vni);
@@ -116,13 +117,13 @@ impl Process {
                 let file =
                     ns.run_blocking(move || tap::open_or_create(&name))?.context(|| operation)?;
                 let attach = Request::Tap { vni, device: *device };
-                status = request(&mut self.instance, &attach, Some(file.as_fd()))?;
+                status = request_with_files(&mut self.instance, &attach, &[file.as_fd()])?;
             }
         }
 
         for &vni in reported.keys() {
             if !self.networks.contains_key(&vni) {
-                status = request(&mut self.instance, &Request::RemoveNetwork { vni }, None)?;
+                status = request(&mut self.instance, &Request::RemoveNetwork { vni })?;
             }
         }
         Ok(status)
@@ -138,12 +139,17 @@ impl Process {
 
 /// Sends a request, starting the process if necessary. Fails if the process rejects the request or
 /// exits before responding.
-fn request(
+fn request(instance: &mut Instance<Request>, request: &Request) -> Result<Status> {
+    request_with_files(instance, request, &[])
+}
+
+/// Like [`request`], and passes `files` to the process.
+fn request_with_files(
     instance: &mut Instance<Request>,
     request: &Request,
-    file: Option<BorrowedFd<'_>>,
+    files: &[BorrowedFd<'_>],
 ) -> Result<Status> {
-    let response = instance.client().and_then(|client| client.call(request, file.as_slice()));
+    let response = instance.client().and_then(|client| client.call(request, files));
     let (status, _) = response.context(|| "configure encrypted networks".to_owned())?;
     Ok(status)
 }

@@ -5,7 +5,7 @@ use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 use super::{Batch, DELETE_CHAIN, DELETE_RULE, NEW_CHAIN, NEW_RULE};
 use crate::netfilter::rule::Rule;
 use crate::netfilter::uapi::*;
-use crate::netlink::message::Buffer;
+use crate::netlink::message::{Buffer, NO_FLAGS, no_attributes};
 
 /// Position of a new rule in its chain.
 #[derive(Clone, Copy, Debug)]
@@ -48,15 +48,16 @@ impl<'a> ThirdPartyBatch<'a> {
     }
 
     pub fn delete_chain(&mut self, name: &str) {
-        self.push_chain(DELETE_CHAIN, 0, name);
+        self.push_chain(DELETE_CHAIN, NO_FLAGS, name);
     }
 
     pub fn flush_chain(&mut self, name: &str) {
-        self.push_rule(DELETE_RULE, 0, name, |_| {});
+        // A deletion that names no rule deletes all of them.
+        self.push_rule(DELETE_RULE, NO_FLAGS, name, no_attributes);
     }
 
     pub fn add_rule(&mut self, chain: &str, position: Position, rule: &Rule) {
-        let append = if matches!(position, Position::First) { 0 } else { NLM_F_APPEND };
+        let append = if matches!(position, Position::First) { NO_FLAGS } else { NLM_F_APPEND };
         self.push_rule(NEW_RULE, NLM_F_CREATE | append, chain, |body| {
             if let Position::After(handle) = position {
                 body.attribute(NFTA_RULE_POSITION, &handle.to_be_bytes());
@@ -66,7 +67,7 @@ impl<'a> ThirdPartyBatch<'a> {
     }
 
     pub fn delete_rule(&mut self, chain: &str, handle: u64) {
-        self.push_rule(DELETE_RULE, 0, chain, |body| {
+        self.push_rule(DELETE_RULE, NO_FLAGS, chain, |body| {
             body.attribute(NFTA_RULE_HANDLE, &handle.to_be_bytes());
         });
     }

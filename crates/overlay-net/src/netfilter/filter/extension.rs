@@ -15,17 +15,33 @@ const XT_CONNTRACK_STATE: u16 = 1;
 /// Marks a rule that was written as `-m state`.
 const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
 
-/// Offsets of the inversion flags in `struct xt_tcp` and `struct xt_udp`. Both start with two port
-/// ranges.
+// `struct xt_tcp` and `struct xt_udp`. Both start with two port ranges, each of which is its first
+// and its last port.
+const SOURCE_PORTS: PortMatch =
+    PortMatch { field: Field::SourcePort, offset: 0, invert_flag: 0x01 };
+const DESTINATION_PORTS: PortMatch =
+    PortMatch { field: Field::DestinationPort, offset: 4, invert_flag: 0x02 };
 const TCP_INVERT_FLAGS: usize = 11;
 const UDP_INVERT_FLAGS: usize = 8;
+const PORT_LEN: usize = size_of::<u16>();
 
 // `struct xt_multiport_v1`.
+const MULTIPORT_DIRECTION: usize = 0;
+const MULTIPORT_COUNT: usize = 1;
+/// The direction of a match on destination ports.
 const MULTIPORT_DESTINATION: u8 = 1;
 const MULTIPORT_MAX_PORTS: usize = 15;
 const MULTIPORT_PORTS: usize = 2;
 const MULTIPORT_RANGE_FLAGS: usize = 32;
 const MULTIPORT_INVERT: usize = 47;
+
+/// The location of one port range in a `tcp` or `udp` match.
+struct PortMatch {
+    field: Field,
+    offset: usize,
+    /// The bit in the inversion flags that negates this range.
+    invert_flag: u8,
+}
 
 /// Encodes revision 3 of the `conntrack` match for `--ctstate`.
 pub(crate) fn conntrack_match_info(states: u16) -> Vec<u8> {
@@ -35,7 +51,7 @@ pub(crate) fn conntrack_match_info(states: u16) -> Vec<u8> {
     info
 }
 
-/// Returns the conditions of a match.
+/// Returns the conditions of a match, given its name and its struct (`info`).
 pub(super) fn conditions(name: &[u8], revision: u32, info: &[u8]) -> Vec<Condition> {
     let conditions = match (name, revision) {
         (b"comment", _) => Some(Vec::new()),
@@ -48,37 +64,43 @@ pub(super) fn conditions(name: &[u8], revision: u32, info: &[u8]) -> Vec<Conditi
     conditions.unwrap_or_else(|| vec![Condition::Unknown])
 }
 
-fn ports(info: &[u8], invert_flags: usize) -> Option<Vec<Condition>> {
-    let invert_flags = *info.get(invert_flags)?;
+/// Converts the port ranges of a `tcp` or `udp` match.
+fn ports(info: &[u8], invert_flags_offset: usize) -> Option<Vec<Condition>> {
+    let invert_flags = *info.get(invert_flags_offset)?;
+
     let mut conditions = Vec::new();
-    for (index, field) in [Field::Ports, Field::DestinationPort].into_iter().enumerate() {
-        let first = read_u16(info, index * 4)?;
-        let last = read_u16(info, index * 4 + 2)?;
-        if (first, last) != (0, u16::MAX) {
-            conditions.push(Condition::InRanges {
-                operand: Operand { field, mask: None },
-                ranges: vec![port_range(first, last)],
-                is_inverted: invert_flags & (1 << index) != 0,
-            });
+    for PortMatch { field, offset, invert_flag } in [SOURCE_PORTS, DESTINATION_PORTS] {
+        let first = read_u16(info, offset)?;
+        let last = read_u16(info, offset + PORT_LEN)?;
+
+        // A rule that does not restrict this port has the full range.
+        if first == 0 && last == u16::MAX {
+            continue;
         }
+        conditions.push(Condition::InRanges {
+            operand: Operand { field, mask: None },
+            ranges: vec![port_range(first, last)],
+            is_inverted: invert_flags & invert_flag != 0,
+        });
     }
     Some(conditions)
 }
 
+/// Converts a `multiport` match. Only matches on the destination port are supported.
 fn multiport(info: &[u8]) -> Option<Vec<Condition>> {
-    if *info.first()? != MULTIPORT_DESTINATION {
+    if *info.get(MULTIPORT_DIRECTION)? != MULTIPORT_DESTINATION {
         return None;
     }
 
     // A port whose range flag is set forms a range with the port that follows it.
-    let count = usize::from(*info.get(1)?).min(MULTIPORT_MAX_PORTS);
+    let count = usize::from(*info.get(MULTIPORT_COUNT)?).min(MULTIPORT_MAX_PORTS);
     let mut ranges = Vec::new();
     let mut index = 0;
     while index < count {
         let starts_range = *info.get(MULTIPORT_RANGE_FLAGS + index)? != 0;
         let last_index = if starts_range { index + 1 } else { index };
-        let first = read_u16(info, MULTIPORT_PORTS + index * 2)?;
-        let last = read_u16(info, MULTIPORT_PORTS + last_index * 2)?;
+        let first = read_u16(info, MULTIPORT_PORTS + index * PORT_LEN)?;
+        let last = read_u16(info, MULTIPORT_PORTS + last_index * PORT_LEN)?;
         ranges.push(port_range(first, last));
         index = last_index + 1;
     }
@@ -88,15 +110,20 @@ fn multiport(info: &[u8]) -> Option<Vec<Condition>> {
     Some(vec![Condition::InRanges { operand, ranges, is_inverted }])
 }
 
+/// Converts a `conntrack` match. Only matches that test nothing but the state are supported.
 fn conntrack(info: &[u8]) -> Option<Vec<Condition>> {
-    if read_u16(info, CONNTRACK_MATCH_FLAGS)? & !XT_CONNTRACK_STATE_ALIAS != XT_CONNTRACK_STATE {
+    let criteria = read_u16(info, CONNTRACK_MATCH_FLAGS)? & !XT_CONNTRACK_STATE_ALIAS;
+    if criteria != XT_CONNTRACK_STATE {
         return None;
     }
 
-    // "Any of these state bits is set" is expressed as "the masked state is not zero".
     let states = read_u16(info, CONNTRACK_STATE_MASK)?.to_ne_bytes();
-    let matches_any = read_u16(info, CONNTRACK_INVERT_FLAGS)? & XT_CONNTRACK_STATE == 0;
-    Some(vec![Condition::masked(Field::ExtensionState, &states, &[0; 2], matches_any)])
+    let is_negated = read_u16(info, CONNTRACK_INVERT_FLAGS)? & XT_CONNTRACK_STATE != 0;
+
+    // The condition tests that none of the state bits is set, which is what `! --ctstate` means.
+    // The plain `--ctstate` is therefore the inverted condition.
+    let no_states = 0_u16.to_ne_bytes();
+    Some(vec![Condition::masked(Field::ExtensionState, &states, &no_states, !is_negated)])
 }
 
 fn port_range(first: u16, last: u16) -> ByteRange {

@@ -51,7 +51,8 @@ const EXTENSION_NAME: Range<usize> = 2..31;
 const EXTENSION_REVISION: usize = 31;
 /// Offset of the data that follows the header of a match or target.
 const EXTENSION_DATA: usize = 32;
-/// Verdicts of the standard target, which has an empty name.
+/// Verdicts of the standard target, which has an empty name. They are encoded as negative numbers,
+/// because any other value is the offset of the entry to jump to.
 const DROP: i32 = -libc::NF_DROP - 1;
 const ACCEPT: i32 = -libc::NF_ACCEPT - 1;
 const RETURN: i32 = -libc::NF_REPEAT - 1;
@@ -82,6 +83,7 @@ pub(crate) fn read_table() -> io::Result<Option<Table>> {
     let mut info = new_request(GETINFO_LEN);
     get_socket_option(&socket, IPT_SO_GET_INFO, &mut info)?;
 
+    // The first request reports the size of the entries, which the second one must repeat.
     let size = read_u32(&info, GETINFO_SIZE);
     let mut entries = new_request(GET_ENTRIES_LEN + size as usize);
     entries[GET_ENTRIES_SIZE..GET_ENTRIES_SIZE + 4].copy_from_slice(&size.to_ne_bytes());
@@ -125,6 +127,7 @@ fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
 
     let mut chains: BTreeMap<String, Chain> = BTreeMap::new();
     for (offset, entry) in entries(table).filter(|(_, entry)| !is_header(entry)) {
+        // An entry belongs to the last chain that starts at or before it.
         let Some((_, (name, hook))) = starts.range(..=offset).next_back() else { continue };
         let chain = chains.entry(name.clone()).or_default();
         chain.hook = *hook;
@@ -134,6 +137,7 @@ fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
         chain.rules.push(Rule { handle, conditions: parse_conditions(entry), verdict });
     }
 
+    // The last entry of each chain is its policy, not a rule.
     for chain in chains.values_mut() {
         let policy = chain.rules.pop().and_then(|rule| rule.verdict);
         chain.has_drop_policy = policy == Some(Verdict::Drop);
@@ -141,6 +145,7 @@ fn parse_chains(info: &[u8], table: &[u8]) -> BTreeMap<String, Chain> {
     chains
 }
 
+/// Returns whether the entry only names the user-defined chain that follows it.
 fn is_header(entry: &[u8]) -> bool {
     extension_name(target(entry)) == b"ERROR"
 }
@@ -163,6 +168,7 @@ fn parse_conditions(entry: &[u8]) -> Vec<Condition> {
 
     for Criterion { field, value, mask, invert_flag } in ENTRY_CRITERIA {
         let mask = &entry[mask];
+        // An empty mask means that the rule does not test this field.
         if mask.iter().any(|byte| *byte != 0) {
             let is_inverted = invert_flags & invert_flag != 0;
             conditions.push(Condition::masked(field, mask, &entry[value], is_inverted));

@@ -12,7 +12,9 @@ use super::{Backend, Chain, Table};
 use crate::netfilter::TABLE;
 use crate::netfilter::inventory::string_attribute;
 use crate::netfilter::uapi::*;
-use crate::netlink::message::{Buffer, Socket, attributes, find_attribute, netfilter_payload};
+use crate::netlink::message::{
+    Buffer, SINGLE_REQUEST, Socket, attributes, find_attribute, netfilter_payload,
+};
 
 const GET_TABLE: u16 = nftables_message_type(libc::NFT_MSG_GETTABLE);
 const GET_CHAIN: u16 = nftables_message_type(libc::NFT_MSG_GETCHAIN);
@@ -90,6 +92,7 @@ fn read_rules(socket: &Socket, family: u8, table: &mut Table) -> io::Result<()> 
         encoded.push(rule.to_vec());
     })?;
 
+    // A rule can be converted only once the elements of its sets are known.
     let names: BTreeSet<_> = encoded.iter().flat_map(|rule| expression::set_names(rule)).collect();
     let mut sets = Sets::new();
     for name in names {
@@ -127,7 +130,11 @@ fn read_set(
 
     // Where two intervals touch, the end of the first sorts before the start of the second.
     elements.sort_by(|a, b| a.key.cmp(&b.key).then(b.is_interval_end.cmp(&a.is_interval_end)));
-    Ok((elements.len() <= MAX_SET_ELEMENTS).then_some(elements))
+
+    if elements.len() > MAX_SET_ELEMENTS {
+        return Ok(None);
+    }
+    Ok(Some(elements))
 }
 
 /// Calls `callback` with the attributes of each object that matches `filter`.
@@ -139,13 +146,13 @@ fn dump(
     mut callback: impl FnMut(&[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netfilter_message(kind, NLM_F_DUMP, 1, (family, 0), |body| {
+    request.netfilter_message(kind, NLM_F_DUMP, SINGLE_REQUEST, family, |body| {
         for (attribute, value) in filter {
             body.string(*attribute, value);
         }
     });
     socket.send(&request)?;
-    socket.receive(1, |body| callback(netfilter_payload(body)))
+    socket.receive(SINGLE_REQUEST, |body| callback(netfilter_payload(body)))
 }
 
 fn find_u32(bytes: &[u8], kind: u16) -> Option<u32> {

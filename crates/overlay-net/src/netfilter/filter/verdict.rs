@@ -58,6 +58,19 @@ struct Exits {
     returns: bool,
 }
 
+impl Exits {
+    const ACCEPTS: Self = Self { accepts: true, returns: false };
+    const RETURNS: Self = Self { accepts: false, returns: true };
+}
+
+/// The effect of a rule on a packet that matches it.
+struct Effect {
+    /// The ways in which the packet leaves the chain at this rule.
+    exits: Exits,
+    /// Whether the packet can still reach the next rule.
+    continues: bool,
+}
+
 struct Evaluation<'a> {
     table: &'a Table,
     packet: &'a Packet,
@@ -70,12 +83,15 @@ impl Table {
     /// Returns whether the base chain `chain` drops `packet`. The chain `ignored` is treated as
     /// empty.
     pub fn drops(&self, chain: &str, packet: &Packet, uncertain: Uncertain, ignored: &str) -> bool {
-        let visited = HashMap::from([(ignored, Exits { accepts: false, returns: true })]);
+        // Record the ignored chain as already evaluated, with the result of an empty chain.
+        let visited = HashMap::from([(ignored, Exits::RETURNS)]);
         let mut evaluation = Evaluation { table: self, packet, uncertain, visited };
         let exits = evaluation.chain(chain, 0);
 
         let has_drop_policy = self.chains.get(chain).is_some_and(|chain| chain.has_drop_policy);
-        !exits.accepts && (has_drop_policy || !exits.returns)
+        // A packet that returns from a base chain is subject to its policy.
+        let passes = exits.accepts || (exits.returns && !has_drop_policy);
+        !passes
     }
 
     /// Returns whether `chain` has a drop rule that is certain to match `packet`, even if the rule
@@ -109,27 +125,36 @@ impl<'a> Evaluation<'a> {
                 _ => continue,
             };
 
-            // `continues` is whether the packet can reach the next rule even if this one matches.
-            // That includes a conditional drop, which does not count as dropping by default.
-            let (taken, continues) = match verdict {
-                Verdict::Accept => (Exits { accepts: true, returns: false }, false),
-                Verdict::Return => (Exits { accepts: false, returns: true }, false),
-                Verdict::Drop => (Exits::default(), !rule.conditions.is_empty()),
-                Verdict::Goto(target) => (self.chain(target, depth + 1), false),
-                Verdict::Jump(target) => {
-                    let Exits { accepts, returns } = self.chain(target, depth + 1);
-                    (Exits { accepts, returns: false }, returns)
-                }
-            };
-
-            exits.accepts |= taken.accepts;
-            exits.returns |= taken.returns;
-            if is_certain && !continues {
+            let effect = self.effect(rule, verdict, depth);
+            exits.accepts |= effect.exits.accepts;
+            exits.returns |= effect.exits.returns;
+            if is_certain && !effect.continues {
                 return exits;
             }
         }
 
+        // The packet can reach the end of the chain, and returns from there.
         Exits { returns: true, ..exits }
+    }
+
+    fn effect(&mut self, rule: &Rule, verdict: &'a Verdict, depth: usize) -> Effect {
+        match verdict {
+            Verdict::Accept => Effect { exits: Exits::ACCEPTS, continues: false },
+            Verdict::Return => Effect { exits: Exits::RETURNS, continues: false },
+            // A conditional drop does not count as dropping by default, so it is skipped.
+            Verdict::Drop => {
+                Effect { exits: Exits::default(), continues: !rule.conditions.is_empty() }
+            }
+            // After a goto, a return from the target also leaves this chain.
+            Verdict::Goto(target) => {
+                Effect { exits: self.chain(target, depth + 1), continues: false }
+            }
+            // After a jump, a return from the target continues with the next rule.
+            Verdict::Jump(target) => {
+                let Exits { accepts, returns } = self.chain(target, depth + 1);
+                Effect { exits: Exits { accepts, returns: false }, continues: returns }
+            }
+        }
     }
 }
 
@@ -158,16 +183,20 @@ impl Packet {
     fn satisfies(&self, condition: &Condition) -> Option<bool> {
         let Condition::InRanges { operand, ranges, is_inverted } = condition else { return None };
         let mut value = self.field(operand.field)?;
-        for (byte, mask) in value.iter_mut().zip(operand.mask.iter().flatten()) {
-            *byte &= mask;
+        if let Some(mask) = &operand.mask {
+            for (byte, mask) in value.iter_mut().zip(mask) {
+                *byte &= mask;
+            }
         }
 
         let mut is_member = false;
         for range in ranges {
+            // A range may be shorter than the field, for example for the prefix of an interface
+            // name.
             let value = value.get(..range.start().len())?;
             is_member |= range.start().as_slice() <= value && value <= range.end().as_slice();
         }
-        Some(is_member != *is_inverted)
+        Some(if *is_inverted { !is_member } else { is_member })
     }
 
     fn field(&self, field: Field) -> Option<Vec<u8>> {
@@ -182,7 +211,7 @@ impl Packet {
             Field::Protocol => vec![self.protocol.number()],
             Field::SourceAddress => self.source?.octets().to_vec(),
             Field::DestinationAddress => self.destination?.octets().to_vec(),
-            Field::Ports => [SOURCE_PORT.to_be_bytes(), self.port?.to_be_bytes()].concat(),
+            Field::SourcePort => [SOURCE_PORT.to_be_bytes(), self.port?.to_be_bytes()].concat(),
             Field::DestinationPort => self.port?.to_be_bytes().to_vec(),
             Field::InputName => self.input.as_ref()?.padded_name(),
             Field::InputIndex => self.input.as_ref()?.index.to_ne_bytes().to_vec(),

@@ -7,17 +7,20 @@ use super::expression::{FIRST_REGISTER, Field};
 
 const ETHER_SADDR: Field = Field { base: libc::NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6 };
 const ESTABLISHED_OR_RELATED: u32 = NF_CT_STATE_ESTABLISHED | NF_CT_STATE_RELATED;
+/// The revision of the `conntrack` match that [`conntrack_match_info`] encodes.
+const CONNTRACK_REVISION: u32 = 3;
+const NO_BITS: [u8; 4] = [0; 4];
 
 impl Rule {
     /// Matches the first packet of a connection.
     pub fn ct_state_new(self) -> Self {
         let state = self.ct(libc::NFT_CT_STATE).mask(&NF_CT_STATE_NEW.to_ne_bytes());
-        state.not_equals(&[0; 4])
+        state.not_equals(&NO_BITS)
     }
 
     /// Matches packets that belong or are related to an established connection.
     pub fn ct_state_established_or_related(self) -> Self {
-        self.ct(libc::NFT_CT_STATE).mask(&ESTABLISHED_OR_RELATED.to_ne_bytes()).not_equals(&[0; 4])
+        self.ct(libc::NFT_CT_STATE).mask(&ESTABLISHED_OR_RELATED.to_ne_bytes()).not_equals(&NO_BITS)
     }
 
     /// The `iptables` match `-m conntrack --ctstate RELATED,ESTABLISHED,DNAT`.
@@ -25,7 +28,7 @@ impl Rule {
         let info = conntrack_match_info(ESTABLISHED_OR_RELATED as u16 | XT_STATE_DNAT);
         self.expression("match", |body| {
             body.string(NFTA_MATCH_NAME, "conntrack");
-            body.be32(NFTA_MATCH_REV, 3);
+            body.be32(NFTA_MATCH_REV, CONNTRACK_REVISION);
             body.attribute(NFTA_MATCH_INFO, &info);
         })
     }
@@ -37,25 +40,24 @@ impl Rule {
 
     /// Matches connections with destination NAT.
     pub fn ct_status_dnat(self) -> Self {
-        self.ct_dnat_bit().not_equals(&[0; 4])
+        self.ct_dnat_bit().not_equals(&NO_BITS)
     }
 
     /// Matches connections without destination NAT.
     pub fn ct_status_not_dnat(self) -> Self {
-        self.ct_dnat_bit().equals(&[0; 4])
+        self.ct_dnat_bit().equals(&NO_BITS)
     }
 
     /// Assigns new connections to a zone, which separates them from connections with the same tuple
     /// in other zones. Must run before connection tracking.
     pub fn set_ct_zone(self, zone: u16) -> Self {
-        self.load_constant(0, &zone.to_ne_bytes()).set_ct_zone_to_loaded()
+        self.load_constant(&zone.to_ne_bytes()).set_ct_zone_to_loaded()
     }
 
     /// Like [`Rule::set_ct_zone`], but looks up the zone in `map` by source MAC address.
     pub fn set_ct_zone_by_ether_saddr(self, map: &str) -> Self {
-        let ethernet =
-            self.meta(libc::NFT_META_IIFTYPE, 0).equals(&libc::ARPHRD_ETHER.to_ne_bytes());
-        ethernet.payload(ETHER_SADDR, 0).load_from_map(map).set_ct_zone_to_loaded()
+        let ethernet = self.meta(libc::NFT_META_IIFTYPE).equals(&libc::ARPHRD_ETHER.to_ne_bytes());
+        ethernet.payload(ETHER_SADDR).load_from_map(map).set_ct_zone_to_loaded()
     }
 
     /// Sets the packet mark to the connection's zone.
@@ -64,7 +66,7 @@ impl Rule {
     }
 
     pub fn clear_mark(self) -> Self {
-        self.load_constant(0, &[0; 4]).set_mark_to_loaded()
+        self.load_constant(&NO_BITS).set_mark_to_loaded()
     }
 
     /// Applies the named idle timeout to the connection. Only effective on the first packet.

@@ -4,18 +4,30 @@ use ipnet::Ipv4Net;
 use libc::c_int;
 
 use super::super::uapi::*;
-use super::Rule;
+use super::{ANONYMOUS_MAP, Rule};
 use crate::netlink::message::Buffer;
 
 /// The first 4-byte register. Longer values and concatenations continue in the following registers.
 pub(super) const FIRST_REGISTER: u32 = libc::NFT_REG32_00 as u32;
 pub(super) const VERDICT_REGISTER: u32 = libc::NFT_REG_VERDICT as u32;
+// Positions of the further parts of a concatenation, counted from [`FIRST_REGISTER`].
+pub(super) const SECOND: u32 = 1;
+pub(super) const THIRD: u32 = 2;
 
 /// User ID of packets that were not sent by a process.
 pub(super) const NO_USER: u32 = u32::MAX;
 /// Seed for client address hashes. Identical on all nodes, so a client reaches the same backend
 /// regardless of the ingress node.
 pub(super) const HASH_SEED: u32 = 0x5357_4152;
+
+/// The loaded values that a NAT expression translates to.
+#[derive(PartialEq, Eq)]
+pub(super) enum NatTarget {
+    /// The address in the first register.
+    Address,
+    /// That address, and the port in the second register.
+    AddressAndPort,
+}
 
 /// A packet header field.
 #[derive(Clone, Copy)]
@@ -45,11 +57,11 @@ pub(super) const TCP_SYN: u8 = 0x02;
 
 impl Rule {
     pub(super) fn protocol(self, number: c_int) -> Self {
-        self.meta(libc::NFT_META_L4PROTO, 0).equals(&[number as u8])
+        self.meta(libc::NFT_META_L4PROTO).equals(&[number as u8])
     }
 
     pub(super) fn dport(self, port: u16) -> Self {
-        self.payload(DESTINATION_PORT, 0).equals(&port.to_be_bytes())
+        self.payload(DESTINATION_PORT).equals(&port.to_be_bytes())
     }
 
     pub(super) fn load_daddr_type(self) -> Self {
@@ -67,8 +79,10 @@ impl Rule {
     /// Translates the destination to the loaded address and, optionally, to `port`.
     pub(super) fn dnat_to_port(self, port: Option<u16>) -> Self {
         match port {
-            Some(port) => self.load_constant(1, &port.to_be_bytes()).dnat_to_loaded(true),
-            None => self.dnat_to_loaded(false),
+            Some(port) => {
+                self.load_constant_at(SECOND, &port.to_be_bytes()).dnat_to_loaded_with_port()
+            }
+            None => self.nat(libc::NFT_NAT_DNAT, NatTarget::Address),
         }
     }
 
@@ -104,15 +118,14 @@ impl Rule {
         })
     }
 
-    /// Translates an address to the loaded value. If `has_port` is set, the port is read from the
-    /// next register.
-    pub(super) fn nat(self, kind: c_int, has_port: bool) -> Self {
+    /// Translates the source or the destination, depending on `kind`, to the loaded values.
+    pub(super) fn nat(self, kind: c_int, target: NatTarget) -> Self {
         self.expression("nat", |body| {
             body.be32(NFTA_NAT_TYPE, kind as u32);
             body.be32(NFTA_NAT_FAMILY, libc::NFPROTO_IPV4 as u32);
             body.be32(NFTA_NAT_REG_ADDR_MIN, FIRST_REGISTER);
-            if has_port {
-                body.be32(NFTA_NAT_REG_PROTO_MIN, FIRST_REGISTER + 1);
+            if target == NatTarget::AddressAndPort {
+                body.be32(NFTA_NAT_REG_PROTO_MIN, FIRST_REGISTER + SECOND);
             }
         })
     }
@@ -124,16 +137,26 @@ impl Rule {
         })
     }
 
+    /// Loads packet metadata into the first register.
+    pub(super) fn meta(self, key: c_int) -> Self {
+        self.meta_at(0, key)
+    }
+
     /// Loads packet metadata into the register with index `register`.
-    pub(super) fn meta(self, key: c_int, register: u32) -> Self {
+    pub(super) fn meta_at(self, register: u32, key: c_int) -> Self {
         self.expression("meta", |body| {
             body.be32(NFTA_META_DREG, FIRST_REGISTER + register);
             body.be32(NFTA_META_KEY, key as u32);
         })
     }
 
+    /// Loads a header field into the first register.
+    pub(super) fn payload(self, field: Field) -> Self {
+        self.payload_at(0, field)
+    }
+
     /// Loads a header field into the register with index `register`.
-    pub(super) fn payload(self, field: Field, register: u32) -> Self {
+    pub(super) fn payload_at(self, register: u32, field: Field) -> Self {
         self.expression("payload", |body| {
             body.be32(NFTA_PAYLOAD_DREG, FIRST_REGISTER + register);
             body.be32(NFTA_PAYLOAD_BASE, field.base as u32);
@@ -170,25 +193,33 @@ impl Rule {
         })
     }
 
-    pub(super) fn load_constant(self, register: u32, value: &[u8]) -> Self {
+    /// Loads `value` into the first register.
+    pub(super) fn load_constant(self, value: &[u8]) -> Self {
+        self.load_constant_at(0, value)
+    }
+
+    fn load_constant_at(self, register: u32, value: &[u8]) -> Self {
         self.expression("immediate", |body| {
             body.be32(NFTA_IMMEDIATE_DREG, FIRST_REGISTER + register);
             body.nested(NFTA_IMMEDIATE_DATA, |data| data.attribute(NFTA_DATA_VALUE, value));
         })
     }
 
-    /// Looks up the loaded key. If `dest_register` is set, stores the mapped value in that
-    /// register.
-    pub(super) fn lookup(self, set: &str, id: Option<u32>, dest_register: Option<u32>) -> Self {
+    /// Replaces the loaded key with its value in an anonymous map of the same transaction.
+    pub(super) fn load_from_anonymous_map(self, map_id: u32) -> Self {
+        self.lookup(ANONYMOUS_MAP, |body| {
+            body.be32(NFTA_LOOKUP_DREG, FIRST_REGISTER);
+            body.be32(NFTA_LOOKUP_SET_ID, map_id);
+        })
+    }
+
+    /// Looks up the loaded key. `options` writes further attributes, such as the register that
+    /// receives the value of a map.
+    pub(super) fn lookup(self, set: &str, options: impl FnOnce(&mut Buffer)) -> Self {
         self.expression("lookup", |body| {
             body.string(NFTA_LOOKUP_SET, set);
             body.be32(NFTA_LOOKUP_SREG, FIRST_REGISTER);
-            if let Some(register) = dest_register {
-                body.be32(NFTA_LOOKUP_DREG, register);
-            }
-            if let Some(id) = id {
-                body.be32(NFTA_LOOKUP_SET_ID, id);
-            }
+            options(body);
         })
     }
 

@@ -3,8 +3,8 @@
 use std::net::Ipv6Addr;
 
 use super::super::uapi::*;
+use super::Rule;
 use super::expression::{FIRST_REGISTER, Field, network_field};
-use super::{ANONYMOUS_MAP, Rule};
 
 const ICMPV6_PORT_UNREACHABLE: u8 = 4;
 const SOURCE_ADDRESS: Field = network_field(8, 16);
@@ -15,31 +15,31 @@ const ADDRESS_REGISTERS: u32 = 4;
 impl Rule {
     /// Loads the destination address as a set key.
     pub fn load_daddr6(self) -> Self {
-        self.payload(DESTINATION_ADDRESS, 0)
+        self.payload(DESTINATION_ADDRESS)
     }
 
     /// Loads the source and destination addresses as a concatenated set key.
     pub fn load_saddr6_daddr6(self) -> Self {
-        self.payload(SOURCE_ADDRESS, 0).payload(DESTINATION_ADDRESS, ADDRESS_REGISTERS)
+        self.payload(SOURCE_ADDRESS).payload_at(ADDRESS_REGISTERS, DESTINATION_ADDRESS)
     }
 
     pub fn dnat6_to(self, address: Ipv6Addr) -> Self {
-        self.load_constant(0, &address.octets()).nat6(libc::NFT_NAT_DNAT)
+        self.load_constant(&address.octets()).nat6(libc::NFT_NAT_DNAT)
     }
 
     /// Rewrites the destination address by looking up the selected index in an anonymous map.
     pub fn dnat6_to_indexed(self, map_id: u32) -> Self {
-        self.lookup(ANONYMOUS_MAP, Some(map_id), Some(FIRST_REGISTER)).nat6(libc::NFT_NAT_DNAT)
+        self.load_from_anonymous_map(map_id).nat6(libc::NFT_NAT_DNAT)
     }
 
     /// Hashes the source address to an index below `count`, so that all packets from a client
     /// select the same index.
     pub fn select_by_saddr6(self, count: usize) -> Self {
-        self.payload(SOURCE_ADDRESS, 0).hash(SOURCE_ADDRESS.length, count)
+        self.payload(SOURCE_ADDRESS).hash(SOURCE_ADDRESS.length, count)
     }
 
     pub fn snat6_to(self, address: Ipv6Addr) -> Self {
-        self.load_constant(0, &address.octets()).nat6(libc::NFT_NAT_SNAT)
+        self.load_constant(&address.octets()).nat6(libc::NFT_NAT_SNAT)
     }
 
     pub fn reject6_with_tcp_reset(self) -> Self {

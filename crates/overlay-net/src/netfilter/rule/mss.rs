@@ -13,7 +13,8 @@ const MSS_LENGTH: u32 = 2;
 impl Rule {
     /// Clamps the MSS in SYN and SYN-ACK segments to the route MTU of both directions.
     pub fn clamp_mss(self) -> Self {
-        let flags = self.tcp().payload(TCP_FLAGS, 0);
+        // The equivalent of `tcp flags syn / syn,rst tcp option maxseg size set rt mtu` in nft(8).
+        let flags = self.tcp().payload(TCP_FLAGS);
         let syn = flags.mask(&[TCP_SYN | TCP_RST]).equals(&[TCP_SYN]);
 
         let route_mss = syn.expression("rt", |body| {

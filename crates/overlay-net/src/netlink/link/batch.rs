@@ -15,15 +15,18 @@ use nix::sys::socket::SockProtocol;
 use rtnetlink::{AddressMessageBuilder, LinkUnspec};
 
 use super::{Mac, Neighbor, Route, Veth};
-use crate::netlink::message::{Buffer, Socket};
+use crate::netlink::message::{Buffer, NO_FLAGS, Socket};
 
 /// Maximum number of messages per system call. The responses fit in the receive buffer even if
 /// every message fails.
 const MESSAGES_PER_CALL: usize = 200;
-/// Sequence number of the last message in a system call.
+/// Sequence number of all messages in a system call but the last.
+const EARLIER_SEQUENCE: u32 = 1;
+/// Sequence number of the last message in a system call. It differs, so that an error for an
+/// earlier message is not mistaken for the end of the responses.
 const LAST_SEQUENCE: u32 = 2;
 
-/// An ordered list of rtnetlink changes.
+/// An ordered list of rtnetlink changes, each with its `NLM_F_*` flags.
 #[derive(Debug, Default)]
 pub(crate) struct Batch(Vec<(RouteNetlinkMessage, u16)>);
 
@@ -36,17 +39,19 @@ impl Batch {
     /// Brings a link up.
     pub fn set_up(self, name: &str) -> Self {
         let message = LinkUnspec::new_with_name(name).up().build();
-        self.with_message(RouteNetlinkMessage::NewLink(message), 0)
+        self.with_message(RouteNetlinkMessage::NewLink(message), NO_FLAGS)
     }
 
     /// Deletes a link.
     pub fn delete(self, name: &str) -> Self {
-        self.with_message(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_name(name).build()), 0)
+        let message = LinkUnspec::new_with_name(name).build();
+        self.with_message(RouteNetlinkMessage::DelLink(message), NO_FLAGS)
     }
 
     /// Like [`Batch::delete`], but takes a link index.
     pub fn delete_by_index(self, link: u32) -> Self {
-        self.with_message(RouteNetlinkMessage::DelLink(LinkUnspec::new_with_index(link).build()), 0)
+        let message = LinkUnspec::new_with_index(link).build();
+        self.with_message(RouteNetlinkMessage::DelLink(message), NO_FLAGS)
     }
 
     /// Adds an address to a link without a prefix route.
@@ -101,7 +106,7 @@ impl Batch {
             // Only the last message is acknowledged, but errors are reported for every message.
             batch.request_ack(last_offset, LAST_SEQUENCE);
             socket.send(&batch)?;
-            socket.receive(LAST_SEQUENCE, |_| {})?;
+            socket.wait_for_ack(LAST_SEQUENCE)?;
         }
         Ok(())
     }
@@ -109,7 +114,7 @@ impl Batch {
 
 /// Serializes a message and appends it to `batch`.
 pub(super) fn append_message(batch: &mut Buffer, message: &RouteNetlinkMessage, flags: u16) {
-    batch.netlink_message(message.message_type(), flags, 1, |body| {
+    batch.netlink_message(message.message_type(), flags, EARLIER_SEQUENCE, |body| {
         let mut bytes = vec![0; message.buffer_len()];
         message.serialize(&mut bytes);
         body.raw(&bytes);

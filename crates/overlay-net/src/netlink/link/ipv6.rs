@@ -21,9 +21,9 @@ use rtnetlink::{AddressMessageBuilder, RouteMessageBuilder};
 
 use super::batch::Batch;
 use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN, TABLE_OFFSET, TYPE_OFFSET};
-use super::{Links, Mac, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL};
+use super::{IPV6_HOST_PREFIX_LEN, Links, Mac, READY_MAX_ATTEMPTS, READY_POLL_INTERVAL};
 use crate::error::{Context, NetError, Result};
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, attributes};
 
 /// Target of an IPv6 route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -128,8 +128,10 @@ impl Links {
 
     /// Removes an address from a link if it is assigned.
     pub(crate) async fn delete_address6(&self, link: u32, address: Ipv6Addr) -> Result<()> {
-        let message =
-            AddressMessageBuilder::<Ipv6Addr>::new().index(link).address(address, 128).build();
+        let message = AddressMessageBuilder::<Ipv6Addr>::new()
+            .index(link)
+            .address(address, IPV6_HOST_PREFIX_LEN)
+            .build();
         let result = self.handle.address().del(message).execute().await;
         match result.context(|| format!("delete address {address}")) {
             Err(error) if error.is_not_found() => Ok(()),
@@ -184,17 +186,17 @@ fn parse_neighbor(message: &NeighbourMessage) -> Option<(u32, Neighbor6)> {
 fn is_local_address(address: Ipv6Addr) -> io::Result<bool> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET6 as u8;
-        header[DST_LEN_OFFSET] = 128;
+        header[DST_LEN_OFFSET] = IPV6_HOST_PREFIX_LEN;
         body.raw(&header);
         body.attribute(libc::RTA_DST, &address.octets());
     });
     socket.send(&request)?;
 
     let mut kind = None;
-    match socket.receive(1, |body| kind = body.get(TYPE_OFFSET).copied()) {
+    match socket.receive(SINGLE_REQUEST, |body| kind = body.get(TYPE_OFFSET).copied()) {
         // No route exists yet.
         Err(error) if error.raw_os_error() == Some(libc::ENETUNREACH) => Ok(false),
         result => result.map(|()| kind == Some(libc::RTN_LOCAL)),
@@ -204,7 +206,7 @@ fn is_local_address(address: Ipv6Addr) -> io::Result<bool> {
 pub(super) fn list_in_current_ns() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET6 as u8;
         body.raw(&header);
@@ -212,7 +214,7 @@ pub(super) fn list_in_current_ns() -> io::Result<BTreeMap<Ipv6Net, Route6>> {
     socket.send(&request)?;
 
     let mut routes = BTreeMap::new();
-    socket.receive(1, |body| routes.extend(parse_route(body)))?;
+    socket.receive(SINGLE_REQUEST, |body| routes.extend(parse_route(body)))?;
     Ok(routes)
 }
 

@@ -37,9 +37,13 @@ impl Links {
 
     /// Fails if the kernel does not support links of this kind.
     pub(crate) async fn check_lan_support(&self, kind: LanKind) -> Result<()> {
-        // The kernel looks up the link type, and loads its module, before it rejects the parent.
-        let message = lan_message("probe%d", UNUSED_INDEX, kind, None, &self.ns);
-        match self.add_optional(message, kind.driver(), String::new).await {
+        // Request a link on a parent that does not exist, so that nothing is created. The kernel
+        // looks up the link type, and loads its module, before it rejects the parent.
+        let any_mac = None;
+        let message = lan_message("probe%d", UNUSED_INDEX, kind, any_mac, &self.ns);
+        // Errors that would name the operation are discarded.
+        let no_description = String::new;
+        match self.add_optional(message, kind.driver(), no_description).await {
             Err(error @ NetError::KernelFeature { .. }) => Err(error),
             _ => Ok(()),
         }
@@ -102,7 +106,8 @@ fn lan_message(
                 MacvlanMode::Vepa => MacVlanMode::Vepa,
                 MacvlanMode::Passthru => MacVlanMode::Passthrough,
             };
-            let link = with_mac_and_mtu(LinkMacVlan::new(name, parent, mode), mac, None);
+            let mtu_of_parent = None;
+            let link = with_mac_and_mtu(LinkMacVlan::new(name, parent, mode), mac, mtu_of_parent);
             link.setns_by_fd(target.raw_fd()).build()
         }
         LanKind::Ipvlan(mode, flag) => {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::error::{Context, Result};
 use crate::kernel::netns::NetNs;
-use crate::netlink::message::{Buffer, Socket, find_attribute};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, find_attribute};
 
 // Sizes and field offsets of `struct ifinfomsg`, `ifaddrmsg` and `ndmsg`, which precede the
 // attributes.
@@ -95,7 +95,7 @@ pub(crate) fn wait_ready_blocking(socket: &Socket, link: u32) -> io::Result<()> 
 
 fn is_ready(socket: &Socket, link: u32) -> io::Result<bool> {
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, 1, |body| {
+    request.netlink_message(libc::RTM_GETLINK, NLM_F_ACK, SINGLE_REQUEST, |body| {
         let mut header = [0; LINK_HEADER_LEN];
         header[INDEX_OFFSET..INDEX_OFFSET + 4].copy_from_slice(&link.to_ne_bytes());
         body.raw(&header);
@@ -103,7 +103,7 @@ fn is_ready(socket: &Socket, link: u32) -> io::Result<bool> {
     socket.send(&request)?;
 
     let mut ready = false;
-    socket.receive(1, |body| {
+    socket.receive(SINGLE_REQUEST, |body| {
         let attrs = body.get(LINK_HEADER_LEN..).unwrap_or_default();
         ready |= find_attribute(attrs, libc::IFLA_OPERSTATE) == Some(&[libc::IF_OPER_UP as u8]);
     })?;
@@ -118,9 +118,11 @@ fn dump(
     mut callback: impl FnMut(&[u8], &[u8]),
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(kind, NLM_F_DUMP, 1, |body| body.raw(&vec![0; header_len]));
+    // A header of zeros selects the objects of all address families and links.
+    request
+        .netlink_message(kind, NLM_F_DUMP, SINGLE_REQUEST, |body| body.raw(&vec![0; header_len]));
     socket.send(&request)?;
-    socket.receive(1, |body| {
+    socket.receive(SINGLE_REQUEST, |body| {
         if body.len() >= header_len {
             callback(&body[..header_len], &body[header_len..]);
         }

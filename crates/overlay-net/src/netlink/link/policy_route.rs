@@ -11,11 +11,11 @@ use ipnet::Ipv4Net;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use nix::sys::socket::SockProtocol;
 
-use super::Links;
 use super::route;
 use super::route::Route;
+use super::{IPV4_HOST_PREFIX_LEN, Links};
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes};
+use crate::netlink::message::{Buffer, NO_FLAGS, SINGLE_REQUEST, Socket, attributes};
 
 /// Base table ID for routes selected by mark. Manually configured tables use much lower IDs.
 const MARK_TABLE_BASE: u32 = 0x5357_0000;
@@ -101,7 +101,9 @@ impl Selector {
     fn encode(self, body: &mut Buffer) {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
-        header[SRC_LEN_OFFSET] = if matches!(self, Self::Source(_)) { 32 } else { 0 };
+        if matches!(self, Self::Source(_)) {
+            header[SRC_LEN_OFFSET] = IPV4_HOST_PREFIX_LEN;
+        }
         header[ACTION_OFFSET] = FR_ACT_TO_TBL;
         body.raw(&header);
 
@@ -136,6 +138,7 @@ pub(crate) fn set_policy_route_in_current_ns(
     route: Option<Route>,
 ) -> io::Result<()> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
+    // Add the default route of the selector's table first, so the rule never selects an empty one.
     if let Some(route) = route {
         route::set_in_table(&socket, &[(Ipv4Net::default(), route)], selector.table())?;
     }
@@ -144,8 +147,9 @@ pub(crate) fn set_policy_route_in_current_ns(
 
 fn delete_in_current_ns(selector: Selector) -> io::Result<()> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
-    change_rule(&socket, libc::RTM_DELRULE, 0, selector, libc::ENOENT)?;
+    change_rule(&socket, libc::RTM_DELRULE, NO_FLAGS, selector, libc::ENOENT)?;
 
+    // The rule for unmarked packets selects the main table, whose default route must remain.
     if selector == Selector::Unmarked {
         return Ok(());
     }
@@ -162,9 +166,9 @@ fn change_rule(
     ignored_errno: i32,
 ) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(kind, flags | NLM_F_ACK, 1, |body| selector.encode(body));
+    request.netlink_message(kind, flags | NLM_F_ACK, SINGLE_REQUEST, |body| selector.encode(body));
     socket.send(&request)?;
-    match socket.receive(1, |_| {}) {
+    match socket.wait_for_ack(SINGLE_REQUEST) {
         Err(error) if error.raw_os_error() == Some(ignored_errno) => Ok(()),
         other => other,
     }
@@ -173,14 +177,14 @@ fn change_rule(
 pub(super) fn list_in_current_ns() -> io::Result<PolicyRoutes> {
     let socket = Socket::open_in_current_ns(SockProtocol::NetlinkRoute)?;
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETRULE, NLM_F_DUMP, 1, |body| {
+    request.netlink_message(libc::RTM_GETRULE, NLM_F_DUMP, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
         body.raw(&header);
     });
     socket.send(&request)?;
     let mut selectors = BTreeSet::new();
-    socket.receive(1, |body| selectors.extend(parse_rule(body)))?;
+    socket.receive(SINGLE_REQUEST, |body| selectors.extend(parse_rule(body)))?;
 
     let routes = route::list_all_tables(&socket)?;
     let mut policy_routes = PolicyRoutes::new();

@@ -17,7 +17,7 @@ use rtnetlink::RouteMessageBuilder;
 use super::Links;
 use super::batch::{Batch, append_message};
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes, find_attribute};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, attributes, find_attribute};
 
 /// Sequence number of the last message in a system call.
 const LAST_SEQUENCE: u32 = 2;
@@ -129,6 +129,7 @@ impl Route {
 /// Builds the netlink message for a route in `table`.
 fn table_message(route: Route, to: Ipv4Net, table: u32) -> RouteMessage {
     let mut message = route.message(to);
+    // The header has only one byte for the table, so a larger ID goes into an attribute.
     if let Ok(short_id) = u8::try_from(table) {
         message.header.table = short_id;
     } else {
@@ -162,9 +163,11 @@ pub(super) fn delete_from_table(socket: &Socket, to: Ipv4Net, table: u32) -> io:
 
     let mut request = Buffer::default();
     append_message(&mut request, &RouteNetlinkMessage::DelRoute(message), NLM_F_ACK);
-    request.request_ack(0, LAST_SEQUENCE);
+    let message_offset = 0;
+    request.request_ack(message_offset, LAST_SEQUENCE);
     socket.send(&request)?;
-    match socket.receive(LAST_SEQUENCE, |_| {}) {
+    match socket.wait_for_ack(LAST_SEQUENCE) {
+        // The route does not exist.
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),
         other => other,
     }
@@ -187,13 +190,13 @@ pub(super) fn list_all_tables(socket: &Socket) -> io::Result<BTreeMap<(u32, Ipv4
 
 fn dump_routes(socket: &Socket, callback: impl FnMut(&[u8])) -> io::Result<()> {
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, 1, |body| {
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_DUMP, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
         body.raw(&header);
     });
     socket.send(&request)?;
-    socket.receive(1, callback)
+    socket.receive(SINGLE_REQUEST, callback)
 }
 
 /// A local address or a unicast route from any table.

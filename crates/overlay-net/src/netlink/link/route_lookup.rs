@@ -6,10 +6,10 @@ use std::net::Ipv4Addr;
 use netlink_packet_core::NLM_F_ACK;
 use nix::sys::socket::SockProtocol;
 
-use super::Links;
 use super::route::{DST_LEN_OFFSET, FAMILY_OFFSET, HEADER_LEN};
+use super::{IPV4_HOST_PREFIX_LEN, Links};
 use crate::error::{Context, Result};
-use crate::netlink::message::{Buffer, Socket, attributes, find_attribute};
+use crate::netlink::message::{Buffer, SINGLE_REQUEST, Socket, attributes, find_attribute};
 
 /// Route metric that holds the MTU (linux/rtnetlink.h).
 const RTAX_MTU: u16 = 2;
@@ -46,17 +46,19 @@ impl Links {
 
 fn lookup(socket: &Socket, to: Ipv4Addr) -> io::Result<ResolvedRoute> {
     let mut request = Buffer::default();
-    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, 1, |body| {
+    request.netlink_message(libc::RTM_GETROUTE, NLM_F_ACK, SINGLE_REQUEST, |body| {
         let mut header = [0; HEADER_LEN];
         header[FAMILY_OFFSET] = libc::AF_INET as u8;
-        header[DST_LEN_OFFSET] = 32;
+        header[DST_LEN_OFFSET] = IPV4_HOST_PREFIX_LEN;
         body.raw(&header);
         body.attribute(libc::RTA_DST, &to.octets());
     });
     socket.send(&request)?;
 
     let mut route = ResolvedRoute::default();
-    socket.receive(1, |body| route = parse_route(body.get(HEADER_LEN..).unwrap_or_default()))?;
+    socket.receive(SINGLE_REQUEST, |body| {
+        route = parse_route(body.get(HEADER_LEN..).unwrap_or_default())
+    })?;
     Ok(route)
 }
 

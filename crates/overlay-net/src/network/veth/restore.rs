@@ -48,7 +48,7 @@ impl VethLink<'_> {
         };
 
         let nothing_missing = MissingConfig { link, ..MissingConfig::default() };
-        (missing != nothing_missing).then_some(missing)
+        if missing == nothing_missing { None } else { Some(missing) }
     }
 
     fn lacks_ipv6(&self, state: &NamespaceState, link: u32) -> bool {
@@ -110,7 +110,7 @@ impl VethLink<'_> {
         {
             self.configure_ipv6(container, &self.interface, subnet).await?;
             for address in self.attachment.extra.iter().filter(|address| address.is_ipv6()) {
-                container.add_address_by_index(link, *address, 128, true).await?;
+                container.add_host_address(link, *address).await?;
             }
             changes.record(ObjectKind::Address, subnet.derive_address(self.address));
         }

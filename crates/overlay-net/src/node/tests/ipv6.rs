@@ -101,7 +101,7 @@ async fn container_cannot_spoof_ipv6_source() {
     let b = cluster.create_container(0, 1, 11, vec![]).await;
     let links = Links::open(&a).await.unwrap();
     let link = links.index("eth0").await.unwrap();
-    links.add_address_by_index(link, ipv6_address(1, 77).into(), 128, true).await.unwrap();
+    links.add_host_address(link, ipv6_address(1, 77).into()).await.unwrap();
     let sources = received_sources(&b, &a).await;
     assert_eq!(
         sources,

@@ -45,7 +45,7 @@ pub(crate) struct DataPath {
 /// Adds the filter chains. If `data_path` is `None`, the node list has not been received yet and
 /// there is no overlay network to protect.
 pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>) {
-    batch.add_chain("guard", Some(PREROUTING));
+    batch.add_base_chain("guard", PREROUTING);
     let loopback = Rule::new().iifname_prefix(UPLINK_PREFIX).daddr_in_subnet(uplink::LOOPBACK);
     batch.add_rule("guard", &loopback.drop());
     if let Some(data_path) = data_path {
@@ -53,7 +53,7 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
         data_path.add_rules(batch);
     }
 
-    batch.add_chain("forward", Some(FORWARD));
+    batch.add_base_chain("forward", FORWARD);
     let between_uplinks = Rule::new().iifname_prefix(UPLINK_PREFIX).oifname_prefix(UPLINK_PREFIX);
     batch.add_rule("forward", &between_uplinks.ct_status_not_dnat().drop());
 
@@ -65,8 +65,8 @@ pub(super) fn add_filter_chains(batch: &mut Batch, data_path: Option<&DataPath>)
 
 impl DataPath {
     fn add_sets(&self, batch: &mut Batch) {
-        batch.add_set(NODES_SET, IPV4_ADDR, None);
-        batch.add_set(UNENCRYPTED_VNIS_SET, VNI, None);
+        batch.add_set(NODES_SET, IPV4_ADDR);
+        batch.add_set(UNENCRYPTED_VNIS_SET, VNI);
         batch.add_elements(NODES_SET, &address_elements(&self.nodes));
 
         // The VNI occupies the upper 24 bits of a word in the VXLAN header.
@@ -100,7 +100,7 @@ impl DataPath {
 
         // The kernel generates all legitimate VXLAN frames, so any frame from a user-space socket
         // is spoofed.
-        batch.add_chain("output-guard", Some(OUTPUT));
+        batch.add_base_chain("output-guard", OUTPUT);
         batch.add_rule("output-guard", &self.frame_to_node().sent_by_process().drop());
     }
 

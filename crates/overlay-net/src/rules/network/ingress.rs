@@ -46,26 +46,26 @@ const OUTPUT_HOOK: Hook =
     Hook { kind: "filter", hook_number: libc::NF_INET_LOCAL_OUT, priority: libc::NF_IP_PRI_FILTER };
 
 pub(super) fn add_sets(batch: &mut Batch) {
-    batch.add_set(ZONES_MAP, ETHER_ADDR, Some(CT_ZONE));
-    batch.add_set(INTERNAL_SET, IPV4_ADDR, None);
+    batch.add_map(ZONES_MAP, ETHER_ADDR, CT_ZONE);
+    batch.add_set(INTERNAL_SET, IPV4_ADDR);
 }
 
 /// Adds the ingress chains. `trunk` is the link to the other nodes.
 pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) {
-    batch.add_chain("zone", Some(ZONE_HOOK));
+    batch.add_base_chain("zone", ZONE_HOOK);
     batch.add_rule("zone", &Rule::new().iifname(UPLINK_PEER).set_ct_zone(UPLINK_ZONE));
     batch.add_rule("zone", &Rule::new().iifname(trunk).set_ct_zone_by_ether_saddr(ZONES_MAP));
 
-    batch.add_chain("mark", Some(MARK_HOOK));
+    batch.add_base_chain("mark", MARK_HOOK);
     batch.add_rule("mark", &Rule::new().ct_direction_reply().mark_with_ct_zone());
-    batch.add_chain("unmark", Some(UNMARK_HOOK));
+    batch.add_base_chain("unmark", UNMARK_HOOK);
     batch.add_rule("unmark", &Rule::new().clear_mark());
 
     // Reset mid-stream packets of connections that the entry node no longer tracks.
     let untracked = Rule::new().iifname(trunk).tcp_without_syn();
     batch.add_rule("prerouting", &untracked.reject_with_tcp_reset());
 
-    batch.add_chain("forward", Some(FORWARD));
+    batch.add_base_chain("forward", FORWARD);
     let internal =
         Rule::new().ct_state_new().oifname(UPLINK_PEER).load_saddr().in_set(INTERNAL_SET);
     batch.add_rule("forward", &internal.reject());
@@ -81,7 +81,7 @@ pub(super) fn add_rules(batch: &mut Batch, trunk: &str, node_address: Ipv4Addr) 
 /// Adds the rules for the HTTP proxy, which runs in this namespace. It may connect to tasks, but
 /// not to the host or beyond.
 fn add_proxy_rules(batch: &mut Batch, node_address: Ipv4Addr) {
-    batch.add_chain("output", Some(OUTPUT_HOOK));
+    batch.add_base_chain("output", OUTPUT_HOOK);
     batch.add_rule("output", &Rule::new().ct_state_new().oifname(UPLINK_PEER).reject());
     // The kernel selects the gateway address, which all nodes have, so replies from another node
     // would not return.

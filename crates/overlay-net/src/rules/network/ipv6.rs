@@ -26,24 +26,24 @@ pub(super) fn add_base_table(batch: &mut Batch, new: &NetworkRules) {
 
     batch.with_ipv6_table(|batch| {
         batch.reset_table();
-        batch.add_set(VIPS_MAP, IPV6_ADDR, Some(VERDICT));
-        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR, None);
+        batch.add_map(VIPS_MAP, IPV6_ADDR, VERDICT);
+        batch.add_set(HAIRPIN_SET, ADDRESS_PAIR);
         add_mss_clamp_chain(batch);
 
         if new.base.isolated_range.is_some() {
             // IPv6 does not use the uplink, so all forwarded packets are between containers.
-            batch.add_chain("isolate", Some(FORWARD));
+            batch.add_base_chain("isolate", FORWARD);
             batch.add_rule("isolate", &Rule::new().reject6());
         }
 
-        batch.add_chain("guard", Some(GUARD_HOOK));
+        batch.add_base_chain("guard", GUARD_HOOK);
         let container = Rule::new().iifname_prefix(VETH_PREFIX);
         batch.add_rule("guard", &container.saddr_has_no_reverse_path().drop());
 
-        batch.add_chain("prerouting", Some(PREROUTING));
+        batch.add_base_chain("prerouting", PREROUTING);
         batch.add_rule("prerouting", &Rule::new().load_daddr6().vmap(VIPS_MAP));
 
-        batch.add_chain("postrouting", Some(POSTROUTING));
+        batch.add_base_chain("postrouting", POSTROUTING);
         let hairpin = Rule::new().ct_status_dnat().load_saddr6_daddr6().in_set(HAIRPIN_SET);
         batch.add_rule("postrouting", &hairpin.snat6_to(subnet.derive_address(node_address)));
     });
@@ -87,7 +87,7 @@ fn update_services(batch: &mut Batch, subnet: Ipv6Subnet, delta: &ServiceDelta<'
         let chain = frontend.chain_name();
         match previous {
             Some(_) => batch.flush_chain(&chain),
-            None => batch.add_chain(&chain, None),
+            None => batch.add_chain(&chain),
         }
         add_rules(backends, subnet, batch, &chain);
     }
@@ -119,6 +119,7 @@ fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: 
         return;
     }
 
+    // A non-SYN packet only reaches this NAT chain if its conntrack entry has expired.
     batch.add_rule(chain, &Rule::new().tcp_without_syn().reject6_with_tcp_reset());
     if let Some(idle) = backends.balance.idle_timeout_secs {
         batch.add_rule(chain, &Rule::new().ct_timeout(&timeout_name(idle)));
@@ -138,5 +139,6 @@ fn add_rules(backends: &Backends, subnet: Ipv6Subnet, batch: &mut Batch, chain: 
         BalancePolicy::SourceHash => Rule::new().select_by_saddr6(addresses.len()),
     };
     batch.add_rule(chain, &selected.dnat6_to_indexed(map));
+    // The map can appear empty while these rules are being replaced. The client then retransmits.
     batch.add_rule(chain, &Rule::new().drop());
 }

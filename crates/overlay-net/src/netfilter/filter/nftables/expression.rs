@@ -1,4 +1,7 @@
 //! Converts the expressions of an nftables rule to conditions and a verdict.
+//!
+//! A rule is a small program: one expression loads a packet field into a register, another may mask
+//! it, and a third compares it. Each such sequence becomes one [`Condition`].
 
 use std::collections::BTreeMap;
 
@@ -9,6 +12,13 @@ use crate::netfilter::filter::{ByteRange, Condition, Field, Operand, Rule, Verdi
 use crate::netfilter::inventory::string_attribute;
 use crate::netfilter::uapi::*;
 use crate::netlink::message::{attributes, find_attribute};
+
+// Byte offsets in the IPv4 header and in the TCP or UDP header.
+const PROTOCOL_OFFSET: c_int = 9;
+const SOURCE_ADDRESS_OFFSET: c_int = 12;
+const DESTINATION_ADDRESS_OFFSET: c_int = 16;
+const SOURCE_PORT_OFFSET: c_int = 0;
+const DESTINATION_PORT_OFFSET: c_int = 2;
 
 /// The elements of each set, sorted by key.
 pub(super) type Sets = BTreeMap<String, Vec<Element>>;
@@ -55,6 +65,7 @@ pub(super) fn parse_rule(rule: &[u8], sets: &Sets) -> Vec<Rule> {
             "bitwise" => loaded = loaded.and_then(|operand| apply_mask(operand, data)),
             "cmp" => conditions.push(condition(&loaded, compare(data))),
             "range" => conditions.push(condition(&loaded, range(data))),
+            // A lookup that yields a verdict (`vmap`) ends the rule.
             "lookup" if find_u32(data, NFTA_LOOKUP_DREG) == Some(libc::NFT_REG_VERDICT as u32) => {
                 let prefix = Rule { handle, conditions, verdict: None };
                 return expand_verdict_map(&prefix, &loaded, find_set(data, sets));
@@ -107,32 +118,52 @@ fn load(expression: &str, data: &[u8]) -> Option<Operand> {
             _ => return None,
         },
         _ => match (find_int(data, NFTA_PAYLOAD_BASE)?, find_int(data, NFTA_PAYLOAD_OFFSET)?) {
-            (libc::NFT_PAYLOAD_NETWORK_HEADER, 9) => Field::Protocol,
-            (libc::NFT_PAYLOAD_NETWORK_HEADER, 12) => Field::SourceAddress,
-            (libc::NFT_PAYLOAD_NETWORK_HEADER, 16) => Field::DestinationAddress,
-            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 0) => Field::Ports,
-            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2) => Field::DestinationPort,
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, PROTOCOL_OFFSET) => Field::Protocol,
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, SOURCE_ADDRESS_OFFSET) => Field::SourceAddress,
+            (libc::NFT_PAYLOAD_NETWORK_HEADER, DESTINATION_ADDRESS_OFFSET) => {
+                Field::DestinationAddress
+            }
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, SOURCE_PORT_OFFSET) => Field::SourcePort,
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, DESTINATION_PORT_OFFSET) => Field::DestinationPort,
             _ => return None,
         },
     };
 
     // The three expressions use the same attribute number for the destination register.
-    (find_int(data, NFTA_META_DREG)? == libc::NFT_REG_1).then_some(Operand { field, mask: None })
+    if find_int(data, NFTA_META_DREG)? != libc::NFT_REG_1 {
+        return None;
+    }
+    Some(Operand { field, mask: None })
 }
 
 /// Applies a `bitwise` expression. Returns `None` unless it is the operand's only mask.
 fn apply_mask(operand: Operand, data: &[u8]) -> Option<Operand> {
     let has_xor = value(data, NFTA_BITWISE_XOR)?.iter().any(|byte| *byte != 0);
-    let mask = Some(value(data, NFTA_BITWISE_MASK)?);
-    (operand.mask.is_none() && !has_xor).then_some(Operand { mask, ..operand })
+    if has_xor || operand.mask.is_some() {
+        return None;
+    }
+    Some(Operand { mask: Some(value(data, NFTA_BITWISE_MASK)?), ..operand })
 }
 
-/// Ranges of values, and whether the test is inverted.
-type Test = (Vec<ByteRange>, bool);
+/// A test of whether the loaded value is in one of the ranges, or in none if it is inverted.
+struct Test {
+    ranges: Vec<ByteRange>,
+    is_inverted: bool,
+}
+
+impl Test {
+    fn inside(range: ByteRange) -> Self {
+        Self { ranges: vec![range], is_inverted: false }
+    }
+
+    fn outside(range: ByteRange) -> Self {
+        Self { ranges: vec![range], is_inverted: true }
+    }
+}
 
 fn condition(operand: &Option<Operand>, test: Option<Test>) -> Condition {
     match (operand.clone(), test) {
-        (Some(operand), Some((ranges, is_inverted))) => {
+        (Some(operand), Some(Test { ranges, is_inverted })) => {
             Condition::InRanges { operand, ranges, is_inverted }
         }
         _ => Condition::Unknown,
@@ -144,27 +175,26 @@ fn compare(data: &[u8]) -> Option<Test> {
     let min = vec![0; value.len()];
     let max = vec![u8::MAX; value.len()];
 
-    let (range, is_inverted) = match find_int(data, NFTA_CMP_OP)? {
-        libc::NFT_CMP_EQ => (value.clone()..=value, false),
-        libc::NFT_CMP_NEQ => (value.clone()..=value, true),
-        libc::NFT_CMP_LTE => (min..=value, false),
-        libc::NFT_CMP_GT => (min..=value, true),
-        libc::NFT_CMP_GTE => (value..=max, false),
-        libc::NFT_CMP_LT => (value..=max, true),
-        _ => return None,
-    };
-    Some((vec![range], is_inverted))
+    match find_int(data, NFTA_CMP_OP)? {
+        libc::NFT_CMP_EQ => Some(Test::inside(value.clone()..=value)),
+        libc::NFT_CMP_NEQ => Some(Test::outside(value.clone()..=value)),
+        libc::NFT_CMP_LTE => Some(Test::inside(min..=value)),
+        libc::NFT_CMP_GT => Some(Test::outside(min..=value)),
+        libc::NFT_CMP_GTE => Some(Test::inside(value..=max)),
+        libc::NFT_CMP_LT => Some(Test::outside(value..=max)),
+        _ => None,
+    }
 }
 
 fn range(data: &[u8]) -> Option<Test> {
     let range = value(data, NFTA_RANGE_FROM_DATA)?..=value(data, NFTA_RANGE_TO_DATA)?;
-    Some((vec![range], find_u32(data, NFTA_RANGE_OP)? == NFT_RANGE_NEQ))
+    Some(Test { ranges: vec![range], is_inverted: find_u32(data, NFTA_RANGE_OP)? == NFT_RANGE_NEQ })
 }
 
 fn lookup(data: &[u8], sets: &Sets) -> Option<Test> {
     let flags = find_u32(data, NFTA_LOOKUP_FLAGS).unwrap_or(0);
     let ranges = set_ranges(find_set(data, sets)?).map(|(range, _)| range).collect();
-    Some((ranges, flags & libc::NFT_LOOKUP_F_INV as u32 != 0))
+    Some(Test { ranges, is_inverted: flags & libc::NFT_LOOKUP_F_INV as u32 != 0 })
 }
 
 fn find_set<'a>(lookup: &[u8], sets: &'a Sets) -> Option<&'a [Element]> {
@@ -186,7 +216,7 @@ fn expand_verdict_map(
     let mut rules = Vec::new();
     for (range, element) in set_ranges(map) {
         let mut rule = Rule { verdict: element.verdict.clone(), ..prefix.clone() };
-        rule.conditions.push(condition(operand, Some((vec![range], false))));
+        rule.conditions.push(condition(operand, Some(Test::inside(range))));
         rules.push(rule);
     }
     rules
