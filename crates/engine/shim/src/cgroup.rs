@@ -49,6 +49,8 @@ pub const ROOT: &str = "/sys/fs/cgroup";
 const PROCS_FILE: &str = "cgroup.procs";
 /// Equivalent of [`PROCS_FILE`] for individual threads on cgroup v1.
 const TASKS_FILE: &str = "tasks";
+/// Writing this PID to [`PROCS_FILE`] or [`TASKS_FILE`] moves the writer itself.
+const CALLER_PID: &str = "0";
 
 /// Returns whether the host uses only cgroup v2. Hybrid hosts are treated as v1.
 pub fn is_unified() -> bool {
@@ -95,6 +97,7 @@ pub fn supports_swap_limit(cgroup: &str) -> bool {
         return has_control_file(cgroup, "memory.swap.max");
     }
 
+    // Without a memory hierarchy, every memory limit fails later, so swap is not singled out here.
     let memory = Path::new(ROOT).join("memory");
     !memory.is_dir() || memory.join("memory.memsw.limit_in_bytes").exists()
 }
@@ -126,21 +129,27 @@ pub fn supports_pids_limit(cgroup: &str) -> bool {
     !is_unified() || has_control_file(cgroup, "pids.max")
 }
 
-/// Returns whether the cgroup has the control file, or will have it once created.
+/// Returns whether a cgroup v2 has the control file, or will have it once created. The cgroup may
+/// not exist yet, so only its parent is examined.
 fn has_control_file(cgroup: &str, file: &str) -> bool {
     let group = Path::new(ROOT).join(cgroup.trim_start_matches('/'));
-    let controller = file.split('.').next().unwrap_or_default();
     let Some(parent) = group.parent() else { return false };
-    let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
 
-    // The root cgroup does not have these control files.
+    // The parent must enable the controller, which is the first part of the file's name.
+    let controller = file.split('.').next().unwrap_or_default();
+    let enabled = fs::read_to_string(parent.join("cgroup.subtree_control")).unwrap_or_default();
+    let is_enabled = enabled.split_whitespace().any(|name| name == controller);
+
+    // The kernel supports the file if the parent has it too. The root cgroup never has such files,
+    // so for its children support is assumed.
     let is_supported = parent.join(file).exists() || parent == Path::new(ROOT);
-    is_supported && enabled.split_whitespace().any(|name| name == controller)
+    is_supported && is_enabled
 }
 
 /// Returns the cgroup v2 path of `process`, which is a PID or `self`.
 fn process_cgroup(process: &str) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/{process}/cgroup")).ok()?;
+    // Each line is `HIERARCHY:CONTROLLERS:PATH`. cgroup v2 is hierarchy 0 and lists no controllers.
     text.lines().find_map(|line| line.strip_prefix("0::")).map(str::to_owned)
 }
 
@@ -181,11 +190,12 @@ pub fn join(cgroup: &str, init_pid: i32) -> io::Result<()> {
         let tasks_file = directory.join(TASKS_FILE);
         let file = if tasks_file.exists() { tasks_file } else { directory.join(PROCS_FILE) };
 
-        match fs::write(file, "0") {
+        match fs::write(file, CALLER_PID) {
+            // The container has created child cgroups.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                 let init_cgroup = process_cgroup(&init_pid.to_string()).ok_or(error)?;
                 let init_directory = Path::new(ROOT).join(init_cgroup.trim_start_matches('/'));
-                fs::write(init_directory.join(PROCS_FILE), "0")?;
+                fs::write(init_directory.join(PROCS_FILE), CALLER_PID)?;
             }
             other => other?,
         }
@@ -292,9 +302,12 @@ fn remove_if_exists(directory: &Path) -> io::Result<()> {
 
 /// Returns the direct child cgroups.
 fn children(directory: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let groups = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    groups.map(|entry| entry.path()).collect()
+    let Ok(entries) = fs::read_dir(directory) else { return Vec::new() };
+    entries
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .map(|entry| entry.path())
+        .collect()
 }
 
 #[cfg(test)]

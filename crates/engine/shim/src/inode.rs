@@ -65,6 +65,7 @@ impl Inode {
             return Err(io::Error::new(ErrorKind::InvalidInput, "not a regular file"));
         }
 
+        // An `O_PATH` descriptor cannot be read. Its link in `/proc` opens the same file again.
         match openat(CWD, descriptor_path(self), READ_FLAGS, Mode::empty()) {
             Ok(file) => Ok(file.into()),
             // The file itself exists, so callers must not treat this as a deleted file.
@@ -75,6 +76,7 @@ impl Inode {
 
     /// Returns the target of a symlink.
     pub fn link_target(&self) -> io::Result<PathBuf> {
+        // With an empty path, the call reads the symlink that the descriptor itself refers to.
         let target = readlinkat(self, "", Vec::new())?;
         Ok(OsString::from_vec(target.into_bytes()).into())
     }

@@ -84,10 +84,9 @@ impl<W: Write> LayerWriter<W> {
         let mut header = self.header(&meta);
 
         if meta.nlink() > 1 {
-            let first_path = self
-                .hard_link_targets
-                .entry((meta.dev(), meta.ino()))
-                .or_insert_with(|| name.into());
+            let identity = (meta.dev(), meta.ino());
+            let first_path = self.hard_link_targets.entry(identity).or_insert_with(|| name.into());
+            // If the file is already in the archive under another name, add only a link to that.
             if first_path != name {
                 header.set_entry_type(EntryType::Link);
                 return self.tar.append_link(&mut header, name, &*first_path);
@@ -160,7 +159,8 @@ impl<W: Write> LayerWriter<W> {
 
     /// Maps a host UID or GID to the container's ID.
     fn to_container_owner(&self, kind: IdKind, id: u32) -> u32 {
-        self.id_map.as_ref().map_or(id, |map| map.to_container(kind, id).unwrap_or(OVERFLOW_ID))
+        let Some(map) = &self.id_map else { return id };
+        map.to_container(kind, id).unwrap_or(OVERFLOW_ID)
     }
 }
 

@@ -59,6 +59,14 @@ pub struct LogLine {
     pub partial: bool,
 }
 
+/// The way in which the data of a record ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Newline,
+    /// See [`LogLine::partial`].
+    Partial,
+}
+
 impl LogLine {
     /// Returns whether the line continues in the next record of its stream.
     pub fn is_fragment(&self) -> bool {

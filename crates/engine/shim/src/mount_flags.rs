@@ -3,32 +3,40 @@
 
 use nix::mount::MsFlags;
 
-/// Option names, their mount(2) flags, and whether the option sets or clears the flag.
-const FLAG_OPTIONS: &[(&str, MsFlags, bool)] = &[
-    ("defaults", MsFlags::empty(), true),
-    ("ro", MsFlags::MS_RDONLY, true),
-    ("rw", MsFlags::MS_RDONLY, false),
-    ("nosuid", MsFlags::MS_NOSUID, true),
-    ("suid", MsFlags::MS_NOSUID, false),
-    ("nodev", MsFlags::MS_NODEV, true),
-    ("dev", MsFlags::MS_NODEV, false),
-    ("noexec", MsFlags::MS_NOEXEC, true),
-    ("exec", MsFlags::MS_NOEXEC, false),
-    ("sync", MsFlags::MS_SYNCHRONOUS, true),
-    ("async", MsFlags::MS_SYNCHRONOUS, false),
-    ("dirsync", MsFlags::MS_DIRSYNC, true),
-    ("mand", MsFlags::MS_MANDLOCK, true),
-    ("nomand", MsFlags::MS_MANDLOCK, false),
-    ("noatime", MsFlags::MS_NOATIME, true),
-    ("atime", MsFlags::MS_NOATIME, false),
-    ("nodiratime", MsFlags::MS_NODIRATIME, true),
-    ("diratime", MsFlags::MS_NODIRATIME, false),
-    ("relatime", MsFlags::MS_RELATIME, true),
-    ("norelatime", MsFlags::MS_RELATIME, false),
-    ("strictatime", MsFlags::MS_STRICTATIME, true),
-    ("nostrictatime", MsFlags::MS_STRICTATIME, false),
+/// The effect of an option on the mount(2) flags.
+#[derive(Clone, Copy)]
+enum Effect {
+    Set(MsFlags),
+    Clear(MsFlags),
+    Ignore,
+}
+
+/// Option names and their effects.
+const FLAG_OPTIONS: &[(&str, Effect)] = &[
+    ("defaults", Effect::Ignore),
+    ("ro", Effect::Set(MsFlags::MS_RDONLY)),
+    ("rw", Effect::Clear(MsFlags::MS_RDONLY)),
+    ("nosuid", Effect::Set(MsFlags::MS_NOSUID)),
+    ("suid", Effect::Clear(MsFlags::MS_NOSUID)),
+    ("nodev", Effect::Set(MsFlags::MS_NODEV)),
+    ("dev", Effect::Clear(MsFlags::MS_NODEV)),
+    ("noexec", Effect::Set(MsFlags::MS_NOEXEC)),
+    ("exec", Effect::Clear(MsFlags::MS_NOEXEC)),
+    ("sync", Effect::Set(MsFlags::MS_SYNCHRONOUS)),
+    ("async", Effect::Clear(MsFlags::MS_SYNCHRONOUS)),
+    ("dirsync", Effect::Set(MsFlags::MS_DIRSYNC)),
+    ("mand", Effect::Set(MsFlags::MS_MANDLOCK)),
+    ("nomand", Effect::Clear(MsFlags::MS_MANDLOCK)),
+    ("noatime", Effect::Set(MsFlags::MS_NOATIME)),
+    ("atime", Effect::Clear(MsFlags::MS_NOATIME)),
+    ("nodiratime", Effect::Set(MsFlags::MS_NODIRATIME)),
+    ("diratime", Effect::Clear(MsFlags::MS_NODIRATIME)),
+    ("relatime", Effect::Set(MsFlags::MS_RELATIME)),
+    ("norelatime", Effect::Clear(MsFlags::MS_RELATIME)),
+    ("strictatime", Effect::Set(MsFlags::MS_STRICTATIME)),
+    ("nostrictatime", Effect::Clear(MsFlags::MS_STRICTATIME)),
     // Only relevant to tools that mount filesystems at boot.
-    ("_netdev", MsFlags::empty(), true),
+    ("_netdev", Effect::Ignore),
 ];
 
 /// The `KEY=VALUE` options of a tmpfs.
@@ -36,15 +44,20 @@ const TMPFS_KEYS: [&str; 7] = ["size", "mode", "uid", "gid", "nr_inodes", "nr_bl
 
 /// Applies `option` to `flags`. Returns `false` if the option is not a flag.
 pub fn apply(option: &str, flags: &mut MsFlags) -> bool {
-    let Some(&(_, flag, is_set)) = FLAG_OPTIONS.iter().find(|(name, ..)| *name == option) else {
+    let Some(&(_, effect)) = FLAG_OPTIONS.iter().find(|(name, _)| *name == option) else {
         return false;
     };
-    flags.set(flag, is_set);
+    match effect {
+        Effect::Set(flag) => flags.insert(flag),
+        Effect::Clear(flag) => flags.remove(flag),
+        Effect::Ignore => {}
+    }
     true
 }
 
 /// Returns the propagation type that `option` selects for a new mount, which has no submounts.
 pub fn propagation(option: &str) -> Option<MsFlags> {
+    // Without submounts, a recursive option such as `rprivate` equals the plain one.
     match option.strip_prefix('r').unwrap_or(option) {
         "private" => Some(MsFlags::MS_PRIVATE),
         "shared" => Some(MsFlags::MS_SHARED),
@@ -58,6 +71,8 @@ pub fn propagation(option: &str) -> Option<MsFlags> {
 pub fn is_tmpfs_option(option: &str) -> bool {
     match option.split_once('=') {
         Some((key, _)) => TMPFS_KEYS.contains(&key),
-        None => apply(option, &mut MsFlags::empty()) || propagation(option).is_some(),
+        None => {
+            FLAG_OPTIONS.iter().any(|(name, _)| *name == option) || propagation(option).is_some()
+        }
     }
 }

@@ -92,6 +92,18 @@ pub struct Attributes {
 }
 
 impl DetachedMount {
+    /// Clones the mount at `source` without its submounts.
+    pub fn open_single(source: &Path, attributes: Attributes) -> io::Result<Self> {
+        let recursive = false;
+        Self::open(source, recursive, attributes)
+    }
+
+    /// Clones the mount at `source` with its submounts.
+    pub fn open_recursive(source: &Path, attributes: Attributes) -> io::Result<Self> {
+        let recursive = true;
+        Self::open(source, recursive, attributes)
+    }
+
     /// Clones the mount at `source`, including submounts if `recursive` is set.
     pub fn open(source: &Path, recursive: bool, attributes: Attributes) -> io::Result<Self> {
         let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
@@ -119,6 +131,7 @@ impl DetachedMount {
 
     /// Attaches the clone to an open file or directory.
     pub fn attach(&self, target: BorrowedFd<'_>) -> io::Result<()> {
+        // With empty paths, the two descriptors themselves are the source and the target.
         let flags =
             MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
         move_mount(&self.root, "", target, "", flags)?;
@@ -161,6 +174,8 @@ pub fn set_read_only(mount_root: &impl AsFd) -> io::Result<()> {
     add_flags(mount_root, libc::MOUNT_ATTR_RDONLY)
 }
 
+/// Adds `MOUNT_ATTR_*` flags to an attached mount. The flags in use have the same values as their
+/// `MS_*` counterparts.
 fn add_flags(mount_root: &impl AsFd, flags: u64) -> io::Result<()> {
     let flags = (fstatvfs(mount_root)?.f_flag & PRESERVED_FLAGS).bits() | flags;
     set_flags(

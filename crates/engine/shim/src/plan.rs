@@ -177,7 +177,8 @@ impl Plan {
     /// Returns the host ID for a container ID. The result is the invalid ID `u32::MAX` if `id` is
     /// not mapped.
     pub fn to_host_id(&self, kind: IdKind, id: u32) -> u32 {
-        self.id_map.as_ref().map_or(id, |map| map.to_host(kind, id).unwrap_or(u32::MAX))
+        let Some(map) = &self.id_map else { return id };
+        map.to_host(kind, id).unwrap_or(u32::MAX)
     }
 
     /// Like [`Self::to_host_id`], for a UID and a GID.

@@ -126,7 +126,7 @@ pub fn available_capabilities() -> Vec<String> {
     available
 }
 
-/// Returns this process's permitted capability mask.
+/// Returns this process's permitted capability mask, or all bits if it cannot be read.
 fn permitted_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("CapPrm:"));

@@ -56,6 +56,8 @@ use crate::wire::Failure;
 
 /// Subcommand for file operations on a stopped container.
 pub const FILES_SUBCOMMAND: &str = "files";
+/// Exit code for an invalid command line.
+const EXIT_USAGE: i32 = 2;
 
 /// Command-line arguments passed by the engine.
 #[derive(Debug)]
@@ -100,7 +102,7 @@ pub fn main() -> i32 {
         Ok(arguments) => arguments,
         Err(error) => {
             send_report(&failure_report(error));
-            return 2;
+            return EXIT_USAGE;
         }
     };
 
@@ -150,6 +152,8 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
     let listener = UnixListener::bind(file::SOCKET).context("failed to bind shim socket")?;
     listener.set_nonblocking(true).context("failed to configure shim socket")?;
 
+    // The status and start pipes connect the shim to the container's first process (see
+    // `ControlPipes`). The result pipe carries the report of the setup child.
     let (child_stdio, parent_streams) = Streams::open(arguments.streams)?;
     let (status_read, status_write) = pipe()?;
     let (start_read, start_write) = pipe()?;
@@ -176,6 +180,7 @@ fn run(arguments: &Arguments) -> Result<(), ShimError> {
         }
         ForkResult::Parent { child } => child,
     };
+    // Close the child's ends, so that the shim sees EOF once the container has closed them.
     drop((child_stdio, status_write, start_read, result_write, shared, host));
 
     let log = open_log(arguments);
@@ -232,7 +237,7 @@ fn open_log(arguments: &Arguments) -> Writer {
 /// container's orphaned processes.
 fn detach() -> Result<(), OperationError> {
     // SAFETY: this process does not use any of the closed descriptors.
-    unsafe { libc::syscall(libc::SYS_close_range, 3_u32, u32::MAX, 0_u32) };
+    unsafe { libc::syscall(libc::SYS_close_range, libc::STDERR_FILENO + 1, u32::MAX, 0_u32) };
 
     // Fails only if this process is already a session leader.
     let _ = nix::unistd::setsid();
@@ -308,7 +313,7 @@ fn close_stdio() -> Result<(), OperationError> {
         .open("/dev/null")
         .context("failed to open /dev/null")?;
 
-    for target in 0..=2 {
+    for target in libc::STDIN_FILENO..=libc::STDERR_FILENO {
         // SAFETY: both descriptors are open, and the standard descriptors are not owned by any Rust
         // value.
         if unsafe { libc::dup2(null.as_raw_fd(), target) } < 0 {
@@ -325,8 +330,10 @@ fn release_code_pages() {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
 
     for line in maps.lines().filter(|line| line.ends_with(&*exe.to_string_lossy())) {
+        // The executable is mapped as read-only data, then code, then data that was relocated.
         let is_code = line.contains(" r-xp ");
-        if !is_code && !line.contains(" r--p ") {
+        let is_read_only_data = line.contains(" r--p ");
+        if !is_code && !is_read_only_data {
             return;
         }
         let Some((start, end)) = mapping_range(line) else { return };

@@ -3,6 +3,18 @@
 //! cgroup v1 uses a list of rules. On cgroup v2, the kernel runs a BPF filter on each device
 //! access, and this module assembles the filter from the same rules. Loading it directly avoids a
 //! dependency on libbpf.
+//!
+//! The filter loads the requested access into registers and then has one block per rule:
+//!
+//! ```text
+//! if type != rule.type            goto next rule
+//! if access & !rule.access != 0   goto next rule
+//! if major != rule.major          goto next rule     (omitted for a wildcard)
+//! if minor != rule.minor          goto next rule     (omitted for a wildcard)
+//! return ALLOW
+//! ```
+//!
+//! After the last block, it denies the access.
 
 use std::fs::{self, File};
 use std::io;
@@ -28,10 +40,12 @@ struct Instruction {
 const REG_CONTEXT: u8 = 1;
 /// Register that holds the return value.
 const REG_RESULT: u8 = 0;
+// Registers that hold the requested access and the device for the whole filter.
 const REG_ACCESS: u8 = 2;
 const REG_KIND: u8 = 3;
 const REG_MAJOR: u8 = 4;
 const REG_MINOR: u8 = 5;
+/// Register for an intermediate value within a rule.
 const REG_SCRATCH: u8 = 6;
 
 // Opcodes from <linux/bpf.h>, using the 32-bit variants where available.
@@ -40,8 +54,21 @@ const MOVE_REG: u8 = 0xbc;
 const MOVE_IMM: u8 = 0xb4;
 const AND: u8 = 0x54;
 const SHIFT_RIGHT: u8 = 0x74;
-const JNE: u8 = 0x55;
+const JUMP_IF_NOT_EQUAL: u8 = 0x55;
 const EXIT: u8 = 0x95;
+
+// Byte offsets of the fields of `struct bpf_cgroup_dev_ctx`.
+const ACCESS_TYPE_OFFSET: i16 = 0;
+const MAJOR_OFFSET: i16 = 4;
+const MINOR_OFFSET: i16 = 8;
+
+// The field `access_type` has the access bits in its upper half and the device type in its lower.
+const ACCESS_SHIFT: u32 = 16;
+const DEVICE_TYPE_MASK: u32 = 0xffff;
+
+// Return values of the filter.
+const DENY: u32 = 0;
+const ALLOW: u32 = 1;
 
 // Device types and access bits in `struct bpf_cgroup_dev_ctx`.
 const DEVICE_BLOCK: u32 = 1;
@@ -62,8 +89,8 @@ const LICENSE: &std::ffi::CStr = c"MIT";
 
 /// Restricts a v2 cgroup to the `allowed` devices.
 pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
-    // Before Linux 5.11, BPF filters count as locked memory. The limit must be restored, because
-    // the container inherits it.
+    // Before Linux 5.11, BPF filters count as locked memory, so try to lift that limit. It must be
+    // restored even if loading fails, because the container inherits it.
     let (soft, hard) = getrlimit(Resource::RLIMIT_MEMLOCK)?;
     let _ = setrlimit(Resource::RLIMIT_MEMLOCK, RLIM_INFINITY, RLIM_INFINITY);
     let loaded = load_program(&assemble(allowed));
@@ -82,6 +109,7 @@ pub fn restrict_v2(group: &Path, allowed: &[Rule]) -> io::Result<()> {
 
 /// Restricts a v1 cgroup to the `allowed` devices.
 pub fn restrict_v1(group: &Path, allowed: &[Rule]) -> io::Result<()> {
+    // Deny all devices (`a`) first, because a new cgroup inherits its parent's rules.
     fs::write(group.join("devices.deny"), "a")?;
     for rule in allowed {
         fs::write(group.join("devices.allow"), format_rule(rule))?;
@@ -105,72 +133,91 @@ fn number_or_wildcard(number: Option<u32>) -> String {
 /// Assembles a filter that loads the access context into registers, tries each rule, and denies
 /// access if none matches.
 fn assemble(allowed: &[Rule]) -> Vec<Instruction> {
-    let mut insns = vec![
-        // The first field has the access bits in its upper half and the device type in its lower.
-        load_field(REG_ACCESS, 0),
+    let mut program = vec![
+        load_field(REG_ACCESS, ACCESS_TYPE_OFFSET),
         op_reg(MOVE_REG, REG_KIND, REG_ACCESS),
-        op_imm(AND, REG_KIND, 0xffff),
-        op_imm(SHIFT_RIGHT, REG_ACCESS, 16),
-        load_field(REG_MAJOR, 4),
-        load_field(REG_MINOR, 8),
+        op_imm(AND, REG_KIND, DEVICE_TYPE_MASK),
+        op_imm(SHIFT_RIGHT, REG_ACCESS, ACCESS_SHIFT),
+        load_field(REG_MAJOR, MAJOR_OFFSET),
+        load_field(REG_MINOR, MINOR_OFFSET),
     ];
 
     for rule in allowed {
-        insns.extend(assemble_rule(rule));
+        program.extend(assemble_rule(rule));
     }
 
-    insns.extend([op_imm(MOVE_IMM, REG_RESULT, 0), op_imm(EXIT, 0, 0)]);
-    insns
+    program.extend(return_verdict(DENY));
+    program
 }
 
 /// Assembles a block that allows the access if `rule` matches, and falls through otherwise.
 fn assemble_rule(rule: &Rule) -> Vec<Instruction> {
     let kind = if rule.kind == 'b' { DEVICE_BLOCK } else { DEVICE_CHAR };
-    let mut access = 0;
-    for letter in rule.access.chars() {
-        access |= match letter {
-            'm' => ACCESS_MKNOD,
-            'r' => ACCESS_READ,
-            _ => ACCESS_WRITE,
-        };
-    }
+    let forbidden_access = !access_bits(rule.access);
 
     let mut block = vec![
-        op_imm(JNE, REG_KIND, kind),
+        skip_rule_unless_equal(REG_KIND, kind),
         // The request must not have an access bit that the rule lacks.
         op_reg(MOVE_REG, REG_SCRATCH, REG_ACCESS),
-        op_imm(AND, REG_SCRATCH, !access),
-        op_imm(JNE, REG_SCRATCH, 0),
+        op_imm(AND, REG_SCRATCH, forbidden_access),
+        skip_rule_unless_equal(REG_SCRATCH, 0),
     ];
     if let Some(major) = rule.major {
-        block.push(op_imm(JNE, REG_MAJOR, major));
+        block.push(skip_rule_unless_equal(REG_MAJOR, major));
     }
     if let Some(minor) = rule.minor {
-        block.push(op_imm(JNE, REG_MINOR, minor));
+        block.push(skip_rule_unless_equal(REG_MINOR, minor));
     }
-    block.extend([op_imm(MOVE_IMM, REG_RESULT, 1), op_imm(EXIT, 0, 0)]);
+    block.extend(return_verdict(ALLOW));
 
-    // Each mismatch jumps past the end of the block, to the next rule.
-    let mut remaining = i16::try_from(block.len()).unwrap_or(i16::MAX);
-    for instruction in &mut block {
-        remaining -= 1;
-        if instruction.code == JNE {
-            instruction.offset = remaining;
+    // The length of the block is known now, so fill in the jumps. A jump's offset is the number of
+    // instructions that it skips, which here is all that follow it in the block.
+    let block_len = block.len();
+    for (index, instruction) in block.iter_mut().enumerate() {
+        if instruction.code == JUMP_IF_NOT_EQUAL {
+            let following = block_len - (index + 1);
+            instruction.offset = i16::try_from(following).unwrap_or(i16::MAX);
         }
     }
     block
 }
 
+/// Converts a combination of `r`, `w` and `m` to `ACCESS_*` bits.
+fn access_bits(letters: &str) -> u32 {
+    let mut bits = 0;
+    for letter in letters.chars() {
+        bits |= match letter {
+            'm' => ACCESS_MKNOD,
+            'r' => ACCESS_READ,
+            _ => ACCESS_WRITE,
+        };
+    }
+    bits
+}
+
+/// Returns a jump to the next rule. [`assemble_rule`] sets its offset.
+const fn skip_rule_unless_equal(register: u8, value: u32) -> Instruction {
+    op_imm(JUMP_IF_NOT_EQUAL, register, value)
+}
+
+const fn return_verdict(verdict: u32) -> [Instruction; 2] {
+    let exit = Instruction { code: EXIT, registers: 0, offset: 0, immediate: 0 };
+    [op_imm(MOVE_IMM, REG_RESULT, verdict), exit]
+}
+
+/// Returns an operation on a register and a constant.
 const fn op_imm(code: u8, register: u8, immediate: u32) -> Instruction {
     Instruction { code, registers: register, offset: 0, immediate }
 }
 
+/// Returns an operation on two registers.
 const fn op_reg(code: u8, dst: u8, src: u8) -> Instruction {
-    Instruction { code, registers: dst | src << 4, offset: 0, immediate: 0 }
+    Instruction { code, registers: dst | (src << 4), offset: 0, immediate: 0 }
 }
 
+/// Loads the field at `offset` in the access context into `dst`.
 const fn load_field(dst: u8, offset: i16) -> Instruction {
-    Instruction { code: LOAD, registers: dst | REG_CONTEXT << 4, offset, immediate: 0 }
+    Instruction { code: LOAD, registers: dst | (REG_CONTEXT << 4), offset, immediate: 0 }
 }
 
 /// `union bpf_attr` layout for `BPF_PROG_LOAD`.
@@ -255,10 +302,10 @@ mod tests {
                 MOVE_IMM => registers[dst] = immediate,
                 AND => registers[dst] &= immediate,
                 SHIFT_RIGHT => registers[dst] >>= immediate,
-                JNE if registers[dst] != immediate => {
+                JUMP_IF_NOT_EQUAL if registers[dst] != immediate => {
                     next += usize::try_from(offset).unwrap();
                 }
-                JNE => {}
+                JUMP_IF_NOT_EQUAL => {}
                 EXIT => return registers[0] == 1,
                 _ => panic!("unknown opcode {code:#x}"),
             }

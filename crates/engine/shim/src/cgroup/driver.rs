@@ -1,7 +1,13 @@
 //! Selects the cgroup driver and assigns cgroups to containers.
+//!
+//! Two settings name a parent cgroup. The *daemon parent* applies to all containers, and the
+//! *container parent* is the `--cgroup-parent` of one container. The cgroupfs driver reads both as
+//! paths, whereas the systemd driver requires names of slices, such as `a-b.slice`.
 
 use super::scope::{self, Slice, SystemdUnavailable};
 use super::{is_unified, path};
+/// Stands for a container ID in [`Layout::probe_cgroup`].
+const PLACEHOLDER_ID: &str = "any";
 
 /// The component that creates the cgroups of containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,41 +57,43 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// Returns the layout for the daemon's settings on this host. Performs blocking I/O.
-    pub fn detect(requested: Option<Driver>, parent: &str) -> Result<Self, DriverError> {
-        Self::select(requested, parent, || {
-            if !is_unified() {
-                return Err(SystemdUnavailable::NoCgroupV2);
-            }
-            scope::check_systemd()
-        })
+    /// Returns the layout for the daemon's settings on this host. Without a configured `driver`,
+    /// systemd is used if possible. Performs blocking I/O.
+    pub fn detect(driver: Option<Driver>, daemon_parent: &str) -> Result<Self, DriverError> {
+        Self::select(driver, daemon_parent, check_host_systemd)
     }
 
     /// Checks that the settings are compatible with each other, regardless of the host.
-    pub fn validate(requested: Option<Driver>, parent: &str) -> Result<(), DriverError> {
-        Self::select(requested, parent, || Ok(())).map(drop)
+    pub fn validate(driver: Option<Driver>, daemon_parent: &str) -> Result<(), DriverError> {
+        if driver == Some(Driver::Systemd) {
+            daemon_slice(daemon_parent)?;
+        }
+        Ok(())
     }
 
-    /// Without a requested driver, a parent that is a path selects cgroupfs, because only that
-    /// driver can use it.
+    /// Implements [`Self::detect`]. `check_systemd` is called only if systemd is a candidate.
     fn select(
-        requested: Option<Driver>,
-        parent: &str,
+        driver: Option<Driver>,
+        daemon_parent: &str,
         check_systemd: impl FnOnce() -> Result<(), SystemdUnavailable>,
     ) -> Result<Self, DriverError> {
-        let slice = match parent {
-            path::DEFAULT_PARENT => Ok(None),
-            name => parse_slice(name).map(Some),
-        };
-
-        match (requested, slice) {
-            (Some(Driver::Systemd), slice) => {
-                let slice = slice?;
+        match driver {
+            Some(Driver::Cgroupfs) => Ok(Self::Cgroupfs(daemon_parent.to_owned())),
+            Some(Driver::Systemd) => {
+                let slice = daemon_slice(daemon_parent)?;
                 check_systemd().map_err(DriverError::Unavailable)?;
                 Ok(Self::Systemd(slice))
             }
-            (None, Ok(slice)) if check_systemd().is_ok() => Ok(Self::Systemd(slice)),
-            _ => Ok(Self::Cgroupfs(parent.to_owned())),
+            None => {
+                // A parent that is a path instead of a slice works only with cgroupfs.
+                if let Ok(slice) = daemon_slice(daemon_parent)
+                    && check_systemd().is_ok()
+                {
+                    Ok(Self::Systemd(slice))
+                } else {
+                    Ok(Self::Cgroupfs(daemon_parent.to_owned()))
+                }
+            }
         }
     }
 
@@ -100,34 +108,63 @@ impl Layout {
     /// Returns the cgroup of the container `id` if it does not request a parent.
     pub fn default_cgroup(&self, id: &str) -> String {
         match self {
-            Self::Cgroupfs(parent) => path::for_container(parent, "", id),
+            Self::Cgroupfs(daemon_parent) => {
+                path::for_container(daemon_parent, path::NO_CONTAINER_PARENT, id)
+            }
             Self::Systemd(slice) => scope::container_cgroup(&slice.clone().unwrap_or_default(), id),
         }
     }
 
-    /// Returns the cgroup of the container `id`. `requested` is the container's parent cgroup, or
-    /// empty.
-    pub fn container_cgroup(&self, requested: &str, id: &str) -> Result<String, DriverError> {
-        if requested.is_empty() {
+    /// Returns the cgroup of the container `id`. `container_parent` is empty if it has none.
+    pub fn container_cgroup(
+        &self,
+        container_parent: &str,
+        id: &str,
+    ) -> Result<String, DriverError> {
+        if container_parent.is_empty() {
             return Ok(self.default_cgroup(id));
         }
 
-        let slice = match self {
-            Self::Cgroupfs(parent) => return Ok(path::for_container(parent, requested, id)),
-            Self::Systemd(None) => parse_slice(requested)?,
-            Self::Systemd(Some(parent)) => parent.nest(parse_slice(requested)?),
-        };
-        Ok(scope::container_cgroup(&slice, id))
-    }
-
-    /// Returns a placeholder cgroup whose parent exists and has the controllers that containers
-    /// get.
-    pub fn probe_cgroup(&self) -> String {
         match self {
-            Self::Cgroupfs(_) => self.default_cgroup("any"),
-            Self::Systemd(_) => format!("{}/any", Slice::default().path()),
+            Self::Cgroupfs(daemon_parent) => {
+                Ok(path::for_container(daemon_parent, container_parent, id))
+            }
+            Self::Systemd(daemon_slice) => {
+                let mut slice = parse_slice(container_parent)?;
+                // If the daemon has a custom slice, its containers stay inside of it.
+                if let Some(daemon_slice) = daemon_slice {
+                    slice = daemon_slice.nest(slice);
+                }
+                Ok(scope::container_cgroup(&slice, id))
+            }
         }
     }
+
+    /// Returns a cgroup path for checks such as [`super::supports_swap_limit`] when there is no
+    /// container to check. The cgroup itself does not exist, but its parent does, and has the
+    /// controllers that containers get.
+    pub fn probe_cgroup(&self) -> String {
+        match self {
+            Self::Cgroupfs(_) => self.default_cgroup(PLACEHOLDER_ID),
+            Self::Systemd(_) => format!("{}/{PLACEHOLDER_ID}", Slice::default().path()),
+        }
+    }
+}
+
+/// Checks that this host can use the systemd driver.
+fn check_host_systemd() -> Result<(), SystemdUnavailable> {
+    if !is_unified() {
+        return Err(SystemdUnavailable::NoCgroupV2);
+    }
+    scope::check_systemd()
+}
+
+/// Returns the slice that the daemon parent names, or `None` if the setting has its default value.
+fn daemon_slice(daemon_parent: &str) -> Result<Option<Slice>, DriverError> {
+    if daemon_parent == path::DEFAULT_PARENT {
+        return Ok(None);
+    }
+    parse_slice(daemon_parent).map(Some)
 }
 
 fn parse_slice(name: &str) -> Result<Slice, DriverError> {

@@ -21,11 +21,14 @@ pub fn set_frozen(cgroup: &str, is_frozen: bool) -> io::Result<()> {
     if is_frozen { freezer.freeze(FREEZE_TIMEOUT) } else { freezer.thaw() }
 }
 
-/// Returns whether the container's cgroup is frozen or freezing.
+/// Returns whether the container's cgroup is frozen or freezing. An unreadable cgroup is not.
 pub fn is_frozen(cgroup: &str) -> bool {
     match Freezer::of(cgroup) {
-        Freezer::V1(group) => matches!(has_line(&group, "freezer.state", "THAWED"), Ok(false)),
-        Freezer::V2(group) => matches!(has_line(&group, "cgroup.freeze", "1"), Ok(true)),
+        // The other states are `FREEZING` and `FROZEN`.
+        Freezer::V1(group) => {
+            has_line(&group, "freezer.state", "THAWED").is_ok_and(|is_thawed| !is_thawed)
+        }
+        Freezer::V2(group) => has_line(&group, "cgroup.freeze", "1").unwrap_or(false),
     }
 }
 
@@ -62,6 +65,7 @@ impl Freezer {
             }
 
             // On cgroup v1, a process that waits in the kernel for a frozen one never freezes.
+            // Thawing the cgroup briefly lets that wait end before the next attempt.
             polls += 1;
             if matches!(self, Self::V1(_)) && polls.is_multiple_of(POLLS_PER_THAW) {
                 self.thaw()?;

@@ -52,9 +52,12 @@ pub struct CpuLimits {
 impl Limits {
     /// Returns the limits for `cgroup` on this host.
     pub fn new(resources: &Resources, cgroup: &str) -> Self {
-        // A requested limit is always set, so that a failure to apply it is reported.
-        let default_pids = supports_pids_limit(cgroup).then_some(DEFAULT_PIDS_LIMIT);
-        let pids = resources.pids.or(default_pids);
+        // The default is omitted on a host without the controller. A requested limit is always set,
+        // so that a failure to apply it is reported.
+        let pids = match resources.pids {
+            None if supports_pids_limit(cgroup) => Some(DEFAULT_PIDS_LIMIT),
+            requested => requested,
+        };
 
         let mut memory = memory_limits(resources);
         if memory.limit_with_swap.is_some() && !supports_swap_limit(cgroup) {
@@ -95,8 +98,11 @@ fn memory_limits(resources: &Resources) -> MemoryLimits {
 }
 
 fn cpu_limits(resources: &Resources) -> CpuLimits {
-    let quota = resources.nano_cpus.map(cpu_quota).or(resources.cpu_quota);
-    let default_period = resources.nano_cpus.is_some().then_some(CPU_PERIOD);
+    // `--cpus` is a shorthand for a quota in the default period.
+    let (quota, default_period) = match resources.nano_cpus {
+        Some(nano_cpus) => (Some(cpu_quota(nano_cpus)), Some(CPU_PERIOD)),
+        None => (resources.cpu_quota, None),
+    };
 
     CpuLimits {
         shares: non_zero(resources.cpu_shares),

@@ -5,6 +5,8 @@ pub const DEFAULT_PARENT: &str = "swarmd";
 /// Parent of the containers that do not request one. Monitoring tools recognize containers by
 /// `docker/<ID>`.
 pub(super) const CONTAINER_PARENT: &str = "docker";
+/// The argument of [`for_container`] for a container that requests no parent.
+pub(super) const NO_CONTAINER_PARENT: &str = "";
 
 /// Returns the absolute cgroup path of the container `id`. `requested` is the container's parent
 /// cgroup, or empty.
@@ -17,6 +19,7 @@ pub fn for_container(daemon_parent: &str, requested: &str, id: &str) -> String {
     if requested.is_empty() {
         path.push(CONTAINER_PARENT);
     } else {
+        // The default parent is not a custom one, so start at the root of the hierarchy.
         if path == [DEFAULT_PARENT] {
             path.clear();
         }

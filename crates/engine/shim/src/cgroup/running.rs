@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::limits::Limits;
 use super::v1::Hierarchies;
-use super::{PROCS_FILE, ROOT, block_io, is_unified, restrict_devices, v2};
+use super::{CALLER_PID, PROCS_FILE, ROOT, block_io, is_unified, restrict_devices, v2};
 use crate::plan::{Devices, Plan};
 use crate::profile::device::rules;
 
@@ -32,7 +32,8 @@ impl Cgroup {
 
         // On cgroup v1, a privileged container inherits the device rules of its parent cgroup.
         let is_privileged = matches!(plan.devices, Devices::All(_));
-        if cgroup.unified_directory().is_some() || !is_privileged {
+        let inherits_rules = is_privileged && matches!(cgroup.0, Location::V1(_));
+        if !inherits_rules {
             restrict_devices(&plan.cgroup, &rules(&plan.devices))?;
         }
         Ok(cgroup)
@@ -59,7 +60,7 @@ impl Cgroup {
     pub fn enter(&self) -> io::Result<()> {
         match &self.0 {
             Location::V1(hierarchies) => hierarchies.enter(),
-            Location::V2(directory) => fs::write(directory.join(PROCS_FILE), "0"),
+            Location::V2(directory) => fs::write(directory.join(PROCS_FILE), CALLER_PID),
         }
     }
 

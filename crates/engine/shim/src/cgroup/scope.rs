@@ -23,13 +23,14 @@ use self::message::Value;
 pub use self::slice::Slice;
 use super::path::CONTAINER_PARENT;
 use super::subtree::{self, SubtreeError};
-use super::{PROCS_FILE, ROOT, process_cgroup};
+use super::{CALLER_PID, PROCS_FILE, ROOT, process_cgroup};
 use crate::error::{Context, OperationError};
 
 const UNIT_SUFFIX: &str = ".scope";
 /// Number of characters of the container ID in the unit name, as in `docker ps`. With the full ID,
 /// monitoring tools would report the scope as a second container.
 const SHORT_ID_LEN: usize = 12;
+/// Child cgroup of the scope that contains the shim.
 const SHIM_LEAF: &str = "shim";
 /// Units that stop before the scope does, so that the daemon stops containers at shutdown even if
 /// their slice is stopping.
@@ -131,7 +132,7 @@ impl<'a> Scope<'a> {
         let directory = Path::new(ROOT).join(self.path.trim_start_matches('/'));
         let leaf = directory.join(SHIM_LEAF);
         fs::create_dir_all(&leaf)
-            .and_then(|()| fs::write(leaf.join(PROCS_FILE), "0"))
+            .and_then(|()| fs::write(leaf.join(PROCS_FILE), CALLER_PID))
             .with_context(|| format!("failed to join cgroup {}", leaf.display()))?;
 
         Ok(subtree::prepare(&directory, SHIM_LEAF, CONTAINER_PARENT)?)
@@ -141,6 +142,8 @@ impl<'a> Scope<'a> {
         process_cgroup("self").as_deref() == Some(self.path)
     }
 
+    /// Starts the unit, and retries while systemd is unreachable or a unit of that name exists.
+    /// After a container restarts, the scope of its previous run may still be there.
     fn start(&self) -> Result<(), BusError> {
         let started_at = Instant::now();
         loop {
@@ -158,6 +161,7 @@ impl<'a> Scope<'a> {
                     // This fails if the unit has disappeared in the meantime.
                     let _ = bus::stop_unit(self.unit);
                 }
+                // Any other error is temporary.
                 Err(_) => {}
             }
             std::thread::sleep(RETRY_DELAY);

@@ -91,7 +91,9 @@ fn move_to_leaf(group: &Path, caller_cgroup: &Path) -> Result<(), SubtreeError> 
         let processes = read_fields(&procs).map_err(io_error(group))?;
         let Some(first_pid) = processes.first() else { return Ok(()) };
 
-        // PID 0 denotes a process outside the current PID namespace.
+        // Only the daemon's own cgroup may be emptied, because the processes of any other belong to
+        // another service. PID 0 denotes a process outside the current PID namespace, which cannot
+        // be moved.
         if group != caller_cgroup || processes.iter().any(|process| process == "0") {
             return Err(occupied_error(group, first_pid));
         }

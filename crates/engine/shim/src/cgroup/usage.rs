@@ -13,6 +13,7 @@ use super::{PROCS_FILE, ROOT, children, directories, is_unified};
 const READ_SIZE: usize = 4096;
 /// cgroup v1 reports the absence of a memory limit as a number of at least this size.
 const UNLIMITED_MEMORY: u64 = 1 << 60;
+const NANOS_PER_MICRO: u64 = 1_000;
 
 /// Current resource usage of a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -201,9 +202,9 @@ impl CgroupDirs {
         Throttling {
             periods: value("nr_periods"),
             throttled_periods: value("nr_throttled"),
-            // cgroup v1 has the first entry, in nanoseconds, and cgroup v2 the second.
+            // Only one entry exists: the first, in nanoseconds, on cgroup v1, and the second on v2.
             throttled_nanos: value("throttled_time")
-                .max(value("throttled_usec").saturating_mul(1000)),
+                .max(value("throttled_usec").saturating_mul(NANOS_PER_MICRO)),
         }
     }
 
@@ -220,7 +221,8 @@ impl CgroupDirs {
 fn read_control_file(path: &Path) -> Option<String> {
     let file = fs::File::open(path).ok()?;
     let mut text = String::with_capacity(READ_SIZE);
-    // `take` prevents system calls for the size of the file, which the kernel reports as 0.
+    // `File::read_to_string` would first query the file's size, which the kernel reports as 0.
+    // Reading through `take` avoids those system calls.
     file.take(u64::MAX).read_to_string(&mut text).ok()?;
     Some(text)
 }

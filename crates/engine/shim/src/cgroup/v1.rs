@@ -63,7 +63,7 @@ impl Hierarchies {
     /// an RCU grace period.
     pub fn enter(&self) -> io::Result<()> {
         for (_, group) in &self.0 {
-            write(group, super::TASKS_FILE, 0)?;
+            write(group, super::TASKS_FILE, super::CALLER_PID)?;
         }
         Ok(())
     }
@@ -77,8 +77,10 @@ impl Hierarchies {
         self.apply_cpu(&limits.cpu)?;
 
         let Some(weight) = limits.io_weight else { return Ok(()) };
+        // The file's name depends on the I/O scheduler: CFQ on older kernels, and BFQ otherwise.
         let has_cfq = self.find("blkio").is_some_and(|group| group.join("blkio.weight").exists());
-        self.set(if has_cfq { "blkio.weight" } else { "blkio.bfq.weight" }, Some(weight))
+        let file = if has_cfq { "blkio.weight" } else { "blkio.bfq.weight" };
+        self.set(file, Some(weight))
     }
 
     fn apply_cpu(&self, cpu: &CpuLimits) -> io::Result<()> {

@@ -55,9 +55,10 @@ fn apply_cpu(group: &Path, cpu: &CpuLimits) -> io::Result<()> {
 /// Converts CPU shares to the weight that runc and crun use. On logarithmic scales, this is the
 /// parabola through the minimums (2, 1), the defaults (1024, 100) and the maximums (262144, 10000).
 fn cpu_weight(shares: u64) -> u64 {
-    let bits = (shares.clamp(2, 262_144) as f64).log2();
-    let digits = (bits - 1.0) * (bits + 126.0) / 612.0;
-    10_f64.powf(digits).ceil() as u64
+    // With x = log2(shares) and y = log10(weight), the points are (1, 0), (10, 2) and (18, 4).
+    let x = (shares.clamp(2, 262_144) as f64).log2();
+    let y = (x - 1.0) * (x + 126.0) / 612.0;
+    10_f64.powf(y).ceil() as u64
 }
 
 fn apply_memory(group: &Path, memory: &MemoryLimits) -> io::Result<()> {
@@ -91,9 +92,15 @@ fn apply_io_weight(group: &Path, weight: u16) -> io::Result<()> {
         return write(group, "io.bfq.weight", weight);
     }
 
-    // BFQ accepts weights from 10 to 1000 unchanged, whereas this file ranges from 1 to 10000.
-    let above_minimum = u32::from(weight).saturating_sub(10);
-    write(group, "io.weight", 1 + above_minimum * 9_999 / 990)
+    // Without BFQ, scale the API's range of weights linearly to that of `io.weight`.
+    const API_MIN: u32 = 10;
+    const API_MAX: u32 = 1_000;
+    const FILE_MIN: u32 = 1;
+    const FILE_MAX: u32 = 10_000;
+
+    let above_minimum = u32::from(weight).saturating_sub(API_MIN);
+    let scaled = FILE_MIN + above_minimum * (FILE_MAX - FILE_MIN) / (API_MAX - API_MIN);
+    write(group, "io.weight", scaled)
 }
 
 #[cfg(test)]

@@ -33,7 +33,11 @@ impl Position {
 
     /// Returns the position before the oldest record in `dir`.
     pub fn oldest(dir: &Path) -> Self {
-        Segment::list(dir).first().map_or(Self::START, |segment| Self::new(*segment, 0))
+        Segment::list(dir).first().map_or(Self::START, |segment| Self::start_of(*segment))
+    }
+
+    fn start_of(segment: Segment) -> Self {
+        Self::new(segment, 0)
     }
 
     fn new(segment: Segment, offset: u64) -> Self {
@@ -80,7 +84,9 @@ impl Cursor {
             while end > 0 && !tail.is_complete() {
                 let record = decoder.record_before(&file, end)?;
                 end -= record.size;
-                if record.line.is_some_and(|line| tail.visit(&line, options.matches(&line))) {
+                let Some(line) = record.line else { continue };
+                let is_in_tail = tail.visit(&line, options.matches(&line));
+                if is_in_tail {
                     position = Some(Position::new(segment, end));
                 }
             }
@@ -99,7 +105,8 @@ impl Cursor {
 
     /// Reads records from the log in `dir` until they exceed `max_bytes` in their stored form.
     pub fn read_batch(&mut self, dir: &Path, max_bytes: u64) -> io::Result<Batch> {
-        // Check before reading: once a newer segment exists, this segment is immutable.
+        // Look for a newer segment before reading. If there is one, the writer has finished with
+        // this segment, so no record can be appended between the read and the switch.
         let next = Segment::list(dir).into_iter().find(|other| *other > self.position.segment);
         let mut batch = self.read_segment(dir, max_bytes)?;
 
@@ -108,7 +115,7 @@ impl Cursor {
         {
             // A batch belongs to one segment, so the cursor moves on only after an empty one.
             if batch.lines.is_empty() {
-                *self = Self::new(Position::new(next, 0));
+                *self = Self::new(Position::start_of(next));
             }
             batch.has_more = true;
         }
@@ -146,7 +153,11 @@ impl Cursor {
     }
 }
 
-/// State for scanning backward to find the last lines of a log.
+/// State for scanning backward to find the last lines of a log, its *tail*.
+///
+/// A long line is stored as several *fragments* followed by a record that ends it, and records of
+/// other streams may lie between them. The scan meets the end of a line first and counts it. It
+/// must then continue, even if it has enough lines, until it has also seen that line's fragments.
 #[derive(Default)]
 struct TailScan {
     /// Number of lines still to find.
@@ -161,8 +172,11 @@ struct TailScan {
 
 impl TailScan {
     fn is_complete(&self) -> bool {
-        self.remaining == 0
-            && (self.skipped > MAX_SKIPPED_RECORDS || !self.may_start_earlier.contains(&true))
+        if self.remaining > 0 {
+            return false;
+        }
+        let may_have_fragments = self.may_start_earlier.contains(&true);
+        !may_have_fragments || self.skipped > MAX_SKIPPED_RECORDS
     }
 
     /// Processes the preceding record and returns whether it is part of the tail.
@@ -170,6 +184,7 @@ impl TailScan {
         let stream = record.stream as usize;
         let is_newest = !self.has_records[stream];
         self.has_records[stream] = true;
+        // The newest record of a stream counts as a line even if its end has not been written yet.
         let ends_line = is_newest || !record.is_fragment();
 
         let is_included = if !is_match {

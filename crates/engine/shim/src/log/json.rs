@@ -14,13 +14,15 @@ use jiff::Timestamp;
 use memchr::memrchr;
 use serde::Deserialize;
 
-use super::{LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, Record};
+use super::{Ending, LogLine, LogStream, MAX_ATTRIBUTES_SIZE, MAX_PAYLOAD_SIZE, Record};
 
 /// Upper bound for the size of a record. Escaping expands a byte to at most six, and `raw` adds
 /// two.
 const MAX_RECORD_SIZE: u64 = 8 * (MAX_PAYLOAD_SIZE + MAX_ATTRIBUTES_SIZE) as u64 + 256;
 /// Number of bytes that are first searched for the start of a record.
 const INITIAL_WINDOW: u64 = 512;
+/// Factor by which the window grows while it does not contain the start of the record.
+const WINDOW_GROWTH: u64 = 8;
 
 /// Encodes the records of one container.
 pub(super) struct Encoder {
@@ -45,14 +47,14 @@ impl Encoder {
         out: &mut Vec<u8>,
         time: u64,
         stream: LogStream,
-        partial: bool,
+        ending: Ending,
         data: &[u8],
     ) {
         let text = String::from_utf8_lossy(data);
         out.extend_from_slice(b"{\"log\":");
         // Writing a string to a vector cannot fail.
         let _ = serde_json::to_writer(&mut *out, &*text);
-        if !partial {
+        if ending == Ending::Newline {
             // Insert the newline before the closing quote.
             out.pop();
             out.extend_from_slice(b"\\n\"");
@@ -69,7 +71,9 @@ impl Encoder {
         }
         out.extend_from_slice(self.attributes.as_bytes());
 
-        self.time.take_if(|(cached, _)| *cached != time);
+        if self.time.as_ref().is_some_and(|(cached, _)| *cached != time) {
+            self.time = None;
+        }
         let (_, suffix) = self.time.get_or_insert_with(|| {
             let timestamp = Timestamp::from_nanosecond(time.into()).unwrap_or_default();
             (time, format!(",\"time\":\"{timestamp}\"}}\n"))
@@ -101,8 +105,13 @@ impl Decoder {
     pub fn next_record(&mut self, reader: &mut impl BufRead) -> io::Result<Option<Record>> {
         self.buffer.clear();
         let size = reader.take(MAX_RECORD_SIZE).read_until(b'\n', &mut self.buffer)? as u64;
+        // Without a newline, the writer is still appending the record. An overlong one is corrupt,
+        // and is returned so that the reader can move past it.
         let is_complete = self.buffer.ends_with(b"\n") || size == MAX_RECORD_SIZE;
-        Ok(is_complete.then(|| Record { size, line: self.decode(0) }))
+        if !is_complete {
+            return Ok(None);
+        }
+        Ok(Some(Record { size, line: self.decode_from(0) }))
     }
 
     /// Reads the record that precedes offset `end`, which must not be 0.
@@ -117,15 +126,15 @@ impl Decoder {
             let newline = memrchr(b'\n', &self.buffer[..self.buffer.len() - 1]);
             if newline.is_some() || window == limit {
                 let start = newline.map_or(0, |index| index + 1);
-                return Ok(Record { size: window - start as u64, line: self.decode(start) });
+                return Ok(Record { size: window - start as u64, line: self.decode_from(start) });
             }
-            window = (window * 8).min(limit);
+            window = (window * WINDOW_GROWTH).min(limit);
         }
     }
 
     /// Decodes the buffer from `start`. Returns `None` if it is corrupt, which a power loss can
     /// cause.
-    fn decode(&mut self, start: usize) -> Option<LogLine> {
+    fn decode_from(&mut self, start: usize) -> Option<LogLine> {
         let fields: Fields<'_> = serde_json::from_slice(&self.buffer[start..]).ok()?;
 
         let time = match &self.time {
@@ -145,7 +154,10 @@ impl Decoder {
         };
 
         let mut data = fields.log.into_bytes();
-        let partial = data.pop_if(|last| *last == b'\n').is_none();
+        let partial = !data.ends_with(b"\n");
+        if !partial {
+            data.pop();
+        }
         if let Some(raw) = fields.raw {
             data = hex::decode(raw).ok()?;
         }

@@ -114,7 +114,7 @@ fn reports_output_dropped_on_full_disk() {
     let segment = Segment(0).path(dir.path());
     std::os::unix::fs::symlink("/dev/full", &segment).unwrap();
     let mut writer = Writer::new(dir.path().to_owned(), 1 << 20, 3, WriterSettings::default());
-    writer.push(1, LogStream::Stdout, false, b"lost");
+    writer.push(1, LogStream::Stdout, super::Ending::Newline, b"lost");
     assert!(!writer.flush());
     assert_eq!(writer.dropped_bytes(), 5);
     fs::remove_file(segment).unwrap();

@@ -11,7 +11,7 @@ use swarm_disk::Level;
 
 use super::json::Encoder;
 use super::json_file::{self, WriterSettings};
-use super::{LogStream, Segment};
+use super::{Ending, LogStream, Segment};
 
 /// Interval between disk space checks, in nanoseconds.
 const CHECK_INTERVAL_NANOS: u64 = 1_000_000_000;
@@ -79,12 +79,13 @@ impl Writer {
     }
 
     /// Adds a record, which is written by the next [`Writer::flush`] at the latest.
-    pub(super) fn push(&mut self, now: u64, stream: LogStream, partial: bool, data: &[u8]) {
+    pub(super) fn push(&mut self, now: u64, stream: LogStream, ending: Ending, data: &[u8]) {
         if self.max_size == 0 {
             return;
         }
 
-        let output_size = data.len() as u64 + u64::from(!partial);
+        let newline_len = if ending == Ending::Newline { 1 } else { 0 };
+        let output_size = data.len() as u64 + newline_len;
         if self.is_under_disk_pressure(now) {
             self.dropped_bytes += output_size;
             return;
@@ -97,7 +98,7 @@ impl Writer {
             self.report_dropped(now);
         }
 
-        self.encoder.encode(&mut self.buffer, now, stream, partial, data);
+        self.encoder.encode(&mut self.buffer, now, stream, ending, data);
         self.buffered_records += 1;
         self.buffered_output += output_size;
 
@@ -138,7 +139,13 @@ impl Writer {
         let missing = self.dropped_bytes - self.reported_bytes;
         let message =
             format!("{missing} bytes of output were dropped: the log could not be written");
-        self.encoder.encode(&mut self.buffer, now, LogStream::Engine, false, message.as_bytes());
+        self.encoder.encode(
+            &mut self.buffer,
+            now,
+            LogStream::Engine,
+            Ending::Newline,
+            message.as_bytes(),
+        );
         self.buffered_records += 1;
         if self.flush() {
             self.reported_bytes = self.dropped_bytes;
@@ -169,13 +176,16 @@ impl Writer {
         options.read(true).append(true).mode(0o640);
         let mut file = options.clone().create(true).open(&path)?;
         if let Some(link) = &self.json_file {
-            // inotify reports a write only to the directory through which the file was opened.
+            // Log shippers watch the directory of the link, and inotify reports a write only to the
+            // directory through which the file was opened. So write through the link if possible.
             options.custom_flags(libc::O_NOFOLLOW);
-            file = json_file::link(&path, link).and_then(|()| options.open(link)).unwrap_or(file);
+            if let Ok(linked) = json_file::link(&path, link).and_then(|()| options.open(link)) {
+                file = linked;
+            }
         }
 
         self.segment_size = file.metadata()?.len();
-        self.segment_records = (self.segment_size == 0).then_some(0);
+        self.segment_records = if self.segment_size == 0 { Some(0) } else { None };
 
         // Terminate a record that a power loss has cut off, so that it does not corrupt the next.
         if self.segment_size > 0 {
@@ -193,6 +203,7 @@ impl Writer {
             Some(records) => records,
             None => count_lines(&self.segment.path(&self.dir)).unwrap_or(0),
         };
+        // Advance by at least one, so that the new segment never has the name of the old one.
         self.segment = Segment(self.segment.first_record() + records.max(1));
 
         // The new segment counts toward `max_files`.

@@ -24,21 +24,23 @@ pub struct Rule {
 
 /// Default rules for all containers. Access to other devices is denied.
 pub const DEFAULT_RULES: &[Rule] = &[
+    // Creating a node is allowed for all devices.
     Rule { kind: 'c', major: None, minor: None, access: "m" },
     Rule { kind: 'b', major: None, minor: None, access: "m" },
-    char_device(1, Some(3)),
-    char_device(1, Some(5)),
-    char_device(1, Some(7)),
-    char_device(1, Some(8)),
-    char_device(1, Some(9)),
-    char_device(5, Some(0)),
-    char_device(5, Some(1)),
-    char_device(5, Some(2)),
-    char_device(136, None),
+    char_device(1, 3), // /dev/null
+    char_device(1, 5), // /dev/zero
+    char_device(1, 7), // /dev/full
+    char_device(1, 8), // /dev/random
+    char_device(1, 9), // /dev/urandom
+    char_device(5, 0), // /dev/tty
+    char_device(5, 1), // /dev/console
+    char_device(5, 2), // /dev/ptmx
+    // The terminals in /dev/pts.
+    Rule { kind: 'c', major: Some(136), minor: None, access: "rwm" },
 ];
 
-const fn char_device(major: u32, minor: Option<u32>) -> Rule {
-    Rule { kind: 'c', major: Some(major), minor, access: "rwm" }
+const fn char_device(major: u32, minor: u32) -> Rule {
+    Rule { kind: 'c', major: Some(major), minor: Some(minor), access: "rwm" }
 }
 
 /// Device nodes created in every container.
@@ -55,7 +57,8 @@ pub fn expand(device: &Device) -> Vec<Device> {
     }
 
     let mut devices = Vec::new();
-    for source in find_nodes(&device.source, &[]) {
+    let excluded = [];
+    for source in find_nodes(&device.source, &excluded) {
         let Ok(relative) = source.strip_prefix(&device.source) else { continue };
         let target = device.target.join(relative);
         devices.push(Device { source, target, ..device.clone() });
@@ -66,6 +69,7 @@ pub fn expand(device: &Device) -> Vec<Device> {
 /// Returns the default rules plus the rules for the container's devices.
 pub fn rules(devices: &Devices) -> Vec<Rule> {
     let Devices::Some(listed, requested_rules) = devices else {
+        // A privileged container may use all devices.
         return vec![
             Rule { kind: 'c', major: None, minor: None, access: "rwm" },
             Rule { kind: 'b', major: None, minor: None, access: "rwm" },
@@ -176,7 +180,8 @@ fn find_nodes(root: &Path, excluded: &[&str]) -> Vec<PathBuf> {
     let mut nodes = Vec::new();
     let mut dirs = vec![root.to_owned()];
     while let Some(dir) = dirs.pop() {
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        let Ok(entries) = fs::read_dir(dir) else { continue };
+        for entry in entries.flatten() {
             if excluded.iter().any(|name| entry.file_name() == *name) {
                 continue;
             }

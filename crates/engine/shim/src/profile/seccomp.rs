@@ -4,10 +4,10 @@
 /// Condition on a system call argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
-    /// Argument `.0` equals `.1`.
-    Equal(u32, u64),
-    /// Argument `.0`, masked with `.1`, equals `.2`.
-    Masked(u32, u64, u64),
+    /// The argument with index `arg` equals `value`.
+    Equal { arg: u32, value: u64 },
+    /// The bits of that argument that are set in `mask` equal `value`.
+    Masked { arg: u32, mask: u64, value: u64 },
 }
 
 /// System calls that are always allowed. The last two lines are specific to x86 and to 32-bit Arm.
@@ -91,13 +91,13 @@ const PERSONALITIES: &[u64] = &[0x0, 0x0008, 0x0002_0000, 0x0002_0008, 0xffff_ff
 /// hypervisor regardless of network namespace. The kernel reads only the low 32 bits of the
 /// argument, so masks must not include more.
 const ALLOWED_FAMILIES: &[(u64, u64)] = &[
-    (0xffff_ffe0, 0),
-    (0xffff_fffc, 32),
-    (0xffff_fffe, 36),
+    (0xffff_ffe0, 0),  // 0 to 31
+    (0xffff_fffc, 32), // 32 to 35
+    (0xffff_fffe, 36), // 36 and 37
     (0xffff_ffff, 39),
     (0xffff_ffff, 41),
-    (0xffff_fffe, 42),
-    (0xffff_fffc, 44),
+    (0xffff_fffe, 42), // 42 and 43
+    (0xffff_fffc, 44), // 44 to 47
 ];
 
 /// Returns whether the default profile allows sockets of this address family.
@@ -123,17 +123,20 @@ pub fn allow_rules(capabilities: &[String]) -> (Vec<AllowRule>, bool) {
     }
 
     for &persona in PERSONALITIES {
-        rules.push(("personality", Some(Condition::Equal(0, persona))));
+        rules.push(("personality", Some(Condition::Equal { arg: 0, value: persona })));
     }
     for &(mask, value) in ALLOWED_FAMILIES {
-        rules.push(("socket", Some(Condition::Masked(0, mask, value))));
+        rules.push(("socket", Some(Condition::Masked { arg: 0, mask, value })));
     }
 
     let has_sys_admin = has_capability("CAP_SYS_ADMIN");
     if !has_sys_admin {
-        rules.push(("clone", Some(Condition::Masked(0, CLONE_NAMESPACES, 0))));
+        // Allow `clone` only without the flags that create namespaces.
+        rules.push(("clone", Some(Condition::Masked { arg: 0, mask: CLONE_NAMESPACES, value: 0 })));
     }
-    (rules, !has_sys_admin)
+
+    let clone3_returns_enosys = !has_sys_admin;
+    (rules, clone3_returns_enosys)
 }
 
 #[cfg(test)]

@@ -41,8 +41,11 @@ pub fn to_mask(names: &[String]) -> u64 {
 
 /// Sets the effective and permitted capabilities of this process.
 pub fn set(mask: u64) -> io::Result<()> {
+    // PID 0 selects the calling thread.
     let header = Header { version: CAPABILITY_VERSION, pid: 0 };
-    let data = [mask as u32, (mask >> u32::BITS) as u32].map(CapData::effective_and_permitted);
+    let low_bits = mask as u32;
+    let high_bits = (mask >> u32::BITS) as u32;
+    let data = [low_bits, high_bits].map(CapData::effective_and_permitted);
 
     // SAFETY: `header` and `data` match the version 3 layout and outlive the call.
     let result =

@@ -1,8 +1,9 @@
 //! Executes an additional command in a running container.
 //!
-//! A child of the shim joins the container's cgroup and namespaces, applies the same confinement as
-//! the main process, and forks again. The new process executes the command and is reparented to the
-//! shim, which reports its exit status.
+//! A child of the shim, the *helper*, joins the container's cgroup and namespaces and applies the
+//! same confinement as the main process. Joining a PID namespace affects only later children, so it
+//! forks again and reports the PID of this *exec process* on a pipe. The exec process executes the
+//! command. When the helper exits, it is reparented to the shim, which reports its exit status.
 
 use std::fs::File;
 use std::io::Read;
@@ -48,6 +49,8 @@ const STATUS_FD: RawFd = 3;
 const PID_FD: RawFd = 4;
 /// Descriptor of the socket used to register the seccomp listener.
 const NOTIFIER_FD: RawFd = 5;
+/// Number of descriptors that the helper keeps: the standard streams and the three above.
+const KEPT_DESCRIPTORS: usize = 6;
 
 /// Timeout for creating the exec process, in milliseconds. Without it, a frozen container or a
 /// working directory on an unreachable server would block the shim and prevent the container from
@@ -61,6 +64,15 @@ pub struct ExecTarget<'a> {
     pub init_pid: Pid,
     /// Socket used to register seccomp listeners.
     pub notifier_socket: &'a OwnedFd,
+}
+
+/// The capabilities that a process gets in the container.
+#[derive(Clone, Copy)]
+enum Privileges {
+    /// Those of the container.
+    Container,
+    /// All available ones, and the corresponding system calls.
+    All,
 }
 
 /// Operation to execute in the container.
@@ -111,8 +123,11 @@ fn start(
         ForkResult::Child => {
             let [stdin, stdout, stderr] = &child_stdio;
             let fds = [stdin, stdout, stderr, &status_write, &pid_write, target.notifier_socket];
-            let is_privileged = matches!(kind, ExecKind::Command(command) if command.privileged);
-            let (plan, confinement) = join_container(target, is_privileged, fds)
+            let privileges = match kind {
+                ExecKind::Command(command) if command.privileged => Privileges::All,
+                _ => Privileges::Container,
+            };
+            let (plan, confinement) = join_container(target, privileges, fds)
                 .unwrap_or_else(|err| exit_with_failure(status_write.as_raw_fd(), &err));
 
             match kind {
@@ -126,13 +141,14 @@ fn start(
     };
     drop((child_stdio, status_write, pid_write));
 
-    let polled = poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
-    if polled != Ok(1) {
+    let ready_count =
+        poll(&mut [PollFd::new(pid_read.as_fd(), PollFlags::POLLIN)], START_TIMEOUT_MS);
+    if ready_count != Ok(1) {
         let _ = kill(helper, Signal::SIGKILL);
         return Err(failure("command did not start within 10 seconds"));
     }
 
-    let mut pid = [0; 4];
+    let mut pid = [0; size_of::<i32>()];
     // Do not block: a container process may have obtained the pipe and written a short value.
     if set_nonblocking(&pid_read).is_err() || File::from(pid_read).read_exact(&mut pid).is_err() {
         return Err(reported_failure(status));
@@ -157,10 +173,12 @@ pub fn resolve_user(target: &ExecTarget<'_>, name: &str) -> Result<(), Failure> 
     let helper = match unsafe { nix::unistd::fork() }.context("fork")? {
         ForkResult::Child => {
             // The helper needs no other descriptor, so the status pipe fills all positions.
-            if let Err(err) = join_container(target, false, [&status_write; 6]) {
+            let fds = [&status_write; KEPT_DESCRIPTORS];
+            if let Err(err) = join_container(target, Privileges::Container, fds) {
                 exit_with_failure(status_write.as_raw_fd(), &err);
             }
-            if let Err(error) = user::resolve(&CurrentRoot, name, &[]) {
+            let extra_groups = [];
+            if let Err(error) = user::resolve(&CurrentRoot, name, &extra_groups) {
                 let failure = Failure { message: error.to_string(), code: UNKNOWN_USER_CODE };
                 exit_with_failure(STATUS_FD, &failure);
             }
@@ -195,23 +213,24 @@ fn reported_failure(status: OwnedFd) -> Failure {
 /// Joins the container's cgroup and namespaces. This process remains invisible to the container
 /// because only its children enter the PID namespace. Renumbers `fds` to 0 through [`NOTIFIER_FD`]
 /// and closes all other descriptors.
-///
-/// Privileged commands receive all capabilities and the corresponding system calls.
 fn join_container(
     target: &ExecTarget<'_>,
-    is_privileged: bool,
-    fds: [&OwnedFd; 6],
+    privileges: Privileges,
+    fds: [&OwnedFd; KEPT_DESCRIPTORS],
 ) -> Result<(Plan, Confinement), Failure> {
     reset_signals();
     // Prevent container processes from tracing this process and its child.
     let _ = nix::sys::prctl::set_dumpable(false);
 
     let mut plan: Plan = read_plan(target.dir)?;
-    // The last entry of a name takes effect, and this copy of the plan is never stored.
+    // Append the secret variables, so that they override others of the same name. This copy of the
+    // plan is never written to disk.
     plan.env.append(&mut secrets::stored_env().map_err(failure)?.0);
 
-    let capabilities =
-        if is_privileged { profile::available_capabilities() } else { plan.capabilities.clone() };
+    let capabilities = match privileges {
+        Privileges::Container => plan.capabilities.clone(),
+        Privileges::All => profile::available_capabilities(),
+    };
     let confinement = Confinement {
         filter: seccomp::compiled_filter(&plan, &capabilities)?,
         capabilities,
@@ -228,7 +247,8 @@ fn join_container(
     if plan.id_map.is_some() {
         // Allow the container's root user to open /dev/stdout and change its owner.
         let (uid, gid) = plan.to_host_owner(0, 0);
-        for stream in &fds[..3] {
+        let [stdin, stdout, stderr, ..] = fds;
+        for stream in [stdin, stdout, stderr] {
             let _ = fchown(stream, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
         }
     }
@@ -240,13 +260,13 @@ fn join_container(
 
 /// Renumbers `fds` starting at 0 and closes all other descriptors. Descriptors above stderr are
 /// marked close-on-exec.
-fn renumber_descriptors(fds: [&OwnedFd; 6]) -> nix::Result<()> {
+fn renumber_descriptors(fds: [&OwnedFd; KEPT_DESCRIPTORS]) -> nix::Result<()> {
     let count = RawFd::try_from(fds.len()).unwrap_or(RawFd::MAX);
     // Duplicate to unused numbers first, because a source may occupy another descriptor's target
     // number.
     let moved = fds.map(|fd| fcntl(fd, FcntlArg::F_DUPFD_CLOEXEC(count)));
     for (target, from) in (0..).zip(moved) {
-        let flags = if target > 2 { libc::O_CLOEXEC } else { 0 };
+        let flags = if target > libc::STDERR_FILENO { libc::O_CLOEXEC } else { 0 };
         // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
         Errno::result(unsafe { libc::dup3(from?, target, flags) })?;
     }
@@ -268,7 +288,8 @@ fn exec_command(
     // The terminal is owned by the user that opens it. In a user namespace, the container's root
     // can change its owner, but this process, which is still host root, cannot.
     if let Some(size) = terminal_size {
-        or_exit(terminal::allocate(size, 0));
+        let root_uid = 0;
+        or_exit(terminal::allocate(size, root_uid));
     }
     let has_terminal = terminal_size.is_some();
 
@@ -276,17 +297,22 @@ fn exec_command(
     // processes can use ptrace, the new process must be confined from the start.
     let can_ptrace = plan.capabilities.iter().any(|name| name == "CAP_SYS_PTRACE");
     let has_custom_profile = matches!(plan.seccomp, SeccompFilter::Custom(_));
-    let mut path = None;
-    if can_ptrace || !has_custom_profile {
-        path = Some(or_exit(confine(plan, command, has_terminal, confinement)));
-    }
+    let confine_before_fork = can_ptrace || !has_custom_profile;
+    let early_path = if confine_before_fork {
+        Some(or_exit(confine(plan, command, has_terminal, confinement)))
+    } else {
+        None
+    };
 
     fork_into_container();
     if has_terminal {
         let _ = terminal::set_controlling();
     }
 
-    let path = path.unwrap_or_else(|| or_exit(confine(plan, command, has_terminal, confinement)));
+    let path = match early_path {
+        Some(path) => path,
+        None => or_exit(confine(plan, command, has_terminal, confinement)),
+    };
     exit_with_failure(STATUS_FD, &execute(&path, &command.args))
 }
 
@@ -329,6 +355,8 @@ fn fork_into_container() {
 fn run_file_action(action: &FileAction, confinement: Confinement) -> ! {
     let confined = or_exit(files::confine(action, confinement));
     fork_into_container();
+    // A file action never calls exec, which would close the status pipe to report a successful
+    // start.
     let _ = nix::unistd::close(STATUS_FD);
     exit(confined.run())
 }
@@ -366,7 +394,7 @@ fn confine(
     let user = user::resolve(&CurrentRoot, user_spec, &plan.groups).map_err(failure)?;
     check_user(plan, &user).map_err(failure)?;
 
-    for stream in 0..=2 {
+    for stream in libc::STDIN_FILENO..=libc::STDERR_FILENO {
         // Allow the user to open /dev/stdout or the terminal. Errors are ignored because not all
         // commands need this.
         // SAFETY: the standard streams are open.

@@ -139,6 +139,7 @@ fn resolve_link(path: &Path) -> PathBuf {
 
 /// Replaces the first symlink in `path` with its target. Returns `None` if there is no symlink.
 fn follow_first_link(path: &Path) -> Option<PathBuf> {
+    // Search from the root downward. `read_link` fails for everything but a symlink.
     let ancestors: Vec<&Path> = path.ancestors().collect();
     ancestors.into_iter().rev().find_map(|link| {
         let target = link.parent()?.join(std::fs::read_link(link).ok()?);
@@ -167,12 +168,18 @@ fn export() -> io::Result<()> {
     let root = Inode::lookup(Path::new("."))?;
     let device = root.metadata().dev();
 
-    let mut archive = LayerWriter::new(output()?, None, None);
+    // This process is in the container's user namespace, so the owners need no mapping.
+    let id_map = None;
+    let max_mtime = None;
+    let mut archive = LayerWriter::new(output()?, id_map, max_mtime);
+
     root.walk(PathBuf::new(), |inode, name| {
+        // The root itself has an empty name and gets no entry.
         if !name.as_os_str().is_empty() {
             archive.add(name, inode)?;
         }
-        Ok(inode.metadata().dev() == device)
+        let should_descend = inode.metadata().dev() == device;
+        Ok(should_descend)
     })?;
     archive.finish()
 }

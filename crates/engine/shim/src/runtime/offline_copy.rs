@@ -94,13 +94,15 @@ fn supervise(plan: &Plan, run_dir: &Path, action: &FileAction) -> Result<i32, Fa
     nix::sched::unshare(CloneFlags::CLONE_NEWNS)
         .and_then(|()| nix::mount::mount(None::<&str>, "/", None::<&str>, private, None::<&str>))
         .context("failed to unshare mount namespace")?;
-    let root_path = rootfs::mount(plan, run_dir, None).map_err(failure)?;
+    // `helper_plan` has rejected containers with a user namespace.
+    let userns = None;
+    let root_path = rootfs::mount(plan, run_dir, userns).map_err(failure)?;
 
     if !matches!(action, FileAction::Export) {
-        // Run copy-up first, as on container start, because it is skipped once the action has
-        // written to the volume.
+        // Populate empty volumes from the image first, as a container start would. Once the action
+        // has written to a volume, it is no longer empty and would never be populated.
         let image = Root::open(&root_path).context("failed to open root filesystem")?;
-        populate_volumes(plan, &image, None)?;
+        populate_volumes(plan, &image, userns)?;
     }
 
     let status = spawn_and_wait(plan, &root_path, action);
@@ -132,6 +134,7 @@ fn run_helper(
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).context("prctl")?;
     parent.notify()?;
 
+    // Only the filter matters here, because `files::confine` replaces the capabilities.
     let confinement = Confinement {
         filter: seccomp::compiled_filter(plan, &plan.capabilities)?,
         capabilities: Vec::new(),

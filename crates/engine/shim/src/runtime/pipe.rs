@@ -75,10 +75,10 @@ pub fn read_some(fd: &OwnedFd, buffer: &mut Vec<u8>) -> Option<usize> {
 /// Sends a payload and descriptors over a Unix socket without blocking.
 pub fn send_descriptors(socket: RawFd, payload: &[u8], descriptors: &[RawFd]) -> nix::Result<()> {
     let rights = [ControlMessage::ScmRights(descriptors)];
-    let rights = if descriptors.is_empty() { &[][..] } else { &rights };
+    let control: &[_] = if descriptors.is_empty() { &[] } else { &rights };
     let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
 
-    let sent = sendmsg::<()>(socket, &[IoSlice::new(payload)], rights, flags, None)?;
+    let sent = sendmsg::<()>(socket, &[IoSlice::new(payload)], control, flags, None)?;
     if sent == payload.len() { Ok(()) } else { Err(Errno::EMSGSIZE) }
 }
 
@@ -89,10 +89,14 @@ pub fn receive_descriptors(socket: &OwnedFd) -> Vec<OwnedFd> {
     let mut payload = [IoSliceMut::new(&mut byte)];
     let mut space = cmsg_space!(RawFd);
     let flags = MsgFlags::MSG_CMSG_CLOEXEC | MsgFlags::MSG_DONTWAIT;
-    let message = recvmsg::<()>(socket.as_raw_fd(), &mut payload, Some(&mut space), flags);
+    let Ok(message) = recvmsg::<()>(socket.as_raw_fd(), &mut payload, Some(&mut space), flags)
+    else {
+        return Vec::new();
+    };
+    let Ok(control) = message.cmsgs() else { return Vec::new() };
 
     let mut received = Vec::new();
-    for part in message.iter().filter_map(|message| message.cmsgs().ok()).flatten() {
+    for part in control {
         if let ControlMessageOwned::ScmRights(raw) = part {
             // SAFETY: the descriptors were just received and have no other owner.
             received.extend(raw.into_iter().map(|raw| unsafe { OwnedFd::from_raw_fd(raw) }));

@@ -28,7 +28,7 @@ pub fn environment(plan: &Plan, extra: &[String], user: &User, has_terminal: boo
     let mut env = plan.environment();
     env.extend(extra.iter().cloned());
 
-    // The last entry takes effect. runc also replaces an empty value.
+    // If `HOME` is set more than once, the last entry counts. As in runc, an empty value is unset.
     let home = env.iter().rev().find_map(|entry| entry.strip_prefix("HOME="));
     if home.is_none_or(str::is_empty) {
         env.retain(|entry| !entry.starts_with("HOME="));
@@ -217,14 +217,16 @@ fn load_filter(filter: &[u8], notifier: Option<RawFd>) -> io::Result<()> {
         && listener >= 0
     {
         // If the shim does not receive the listener, the intercepted system calls fail.
+        // The payload is ignored: it only carries the descriptor.
         let _ = send_descriptors(notifier, b"?", &[listener]);
         let _ = nix::unistd::close(listener);
         return Ok(());
     }
 
-    // A process can have only one filter with a listener. Without a listener, the intercepted
-    // system calls fail.
-    if load(0) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    // Either no listener is needed, or the attempt above failed because an inherited filter already
+    // has one, which the kernel allows only once. The intercepted system calls then fail.
+    let no_flags = 0;
+    if load(no_flags) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Replaces this process with the command. Returns only on failure.

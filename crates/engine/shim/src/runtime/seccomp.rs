@@ -12,9 +12,7 @@ use libseccomp::ScmpSyscall;
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp, ScmpFilterContext};
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use self::bpf::{
-    ARCH_OFFSET, AUDIT_ARCH_I386, Instruction, JUMP_IF_EQUAL, LOAD, RETURN, SYSCALL_NR_OFFSET,
-};
+use self::bpf::{ARCH_OFFSET, AUDIT_ARCH_I386, Instruction, SYSCALL_NR_OFFSET};
 use super::capabilities;
 use crate::error::{Context, OperationError};
 use crate::plan::{Plan, SeccompFilter};
@@ -71,8 +69,9 @@ fn compile(plan: &Plan, caps: &[String], file: &mut File) -> io::Result<()> {
     file.write_all(&bpf::encode(&compile_default(caps)?))
 }
 
-/// Compiles the default profile. libseccomp compiles all rules, and the unconditional ones are then
-/// replaced by ranges.
+/// Compiles the default profile. libseccomp's program has one comparison per system call, which
+/// makes it slow to load. So it is only used to find the ranges of calls that are always allowed.
+/// The result tests those ranges first, followed by a second program with the conditional rules.
 fn compile_default(caps: &[String]) -> io::Result<Vec<Instruction>> {
     let (mut rules, clone3_returns_enosys) = allow_rules(caps);
     let complete = compile_rules(&rules, clone3_returns_enosys)?;
@@ -103,13 +102,14 @@ const SYS_SOCKET: u32 = 1;
 /// Filter prelude that forwards 32-bit `socketcall(SYS_SOCKET)` calls to the shim. The address
 /// family is passed by pointer, so the filter cannot inspect it. See `serve::seccomp_notifier`.
 const NOTIFY_SOCKETCALL: &[Instruction] = &[
-    Instruction(LOAD, 0, 0, ARCH_OFFSET),
-    Instruction(JUMP_IF_EQUAL, 0, 5, AUDIT_ARCH_I386),
-    Instruction(LOAD, 0, 0, SYSCALL_NR_OFFSET),
-    Instruction(JUMP_IF_EQUAL, 0, 3, SOCKETCALL),
-    Instruction(LOAD, 0, 0, FIRST_ARG_OFFSET),
-    Instruction(JUMP_IF_EQUAL, 0, 1, SYS_SOCKET),
-    Instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
+    // Each mismatch skips all remaining instructions of the prelude.
+    Instruction::load(ARCH_OFFSET),
+    Instruction::skip_unless_equal(AUDIT_ARCH_I386, 5),
+    Instruction::load(SYSCALL_NR_OFFSET),
+    Instruction::skip_unless_equal(SOCKETCALL, 3),
+    Instruction::load(FIRST_ARG_OFFSET),
+    Instruction::skip_unless_equal(SYS_SOCKET, 1),
+    Instruction::return_action(libc::SECCOMP_RET_USER_NOTIF),
 ];
 
 fn build_filter(
@@ -124,6 +124,7 @@ fn build_filter(
     // system call.
     context.set_ctl_optimize(2)?;
 
+    // Several capabilities allow the same system call, so remove the duplicates.
     rules.sort_by_key(|(name, condition)| (*name, condition.is_some()));
     rules.dedup();
     for (name, condition) in rules {
@@ -147,8 +148,8 @@ fn build_filter(
 
 fn to_comparison(condition: Condition) -> ScmpArgCompare {
     match condition {
-        Condition::Equal(arg, value) => ScmpArgCompare::new(arg, ScmpCompareOp::Equal, value),
-        Condition::Masked(arg, mask, value) => {
+        Condition::Equal { arg, value } => ScmpArgCompare::new(arg, ScmpCompareOp::Equal, value),
+        Condition::Masked { arg, mask, value } => {
             ScmpArgCompare::new(arg, ScmpCompareOp::MaskedEqual(mask), value)
         }
     }

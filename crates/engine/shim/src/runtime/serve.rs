@@ -1,5 +1,10 @@
 //! Shim event loop: writes container output to the log, serves socket requests and reaps processes.
 //! Returns after the container has exited and all output is flushed.
+//!
+//! The container has three phases. After setup it is *created*: its first process waits on the
+//! start pipe. A `Start` request makes it *running*. Once that process is reaped it has *exited*,
+//! and the loop ends. Each iteration polls all descriptors, handles the ready ones, and only then
+//! removes finished entries, because events refer to clients and commands by their index.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -35,6 +40,11 @@ use client::{Client, ClientState};
 use command::{OutputReader, RunningExec};
 use hook::HookRun;
 pub use seccomp_notifier::SeccompNotifier;
+
+/// Added to the signal number to form the exit code of a killed process, as in a shell.
+const SIGNAL_EXIT_OFFSET: i32 = 128;
+/// Index of stdout in a pair of outputs. The other one is stderr.
+const STDOUT_INDEX: usize = 0;
 
 /// Read buffer size in bytes. Matches the default pipe capacity.
 const CHUNK_SIZE: usize = 64 << 10;
@@ -187,7 +197,8 @@ impl Server {
         self.kill_expired_hooks();
         self.cleanup();
 
-        if self.release_deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
+        if self.release_deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            self.release_deadline = None;
             super::release_code_pages();
         }
         Ok(())
@@ -314,15 +325,18 @@ impl Server {
 
         let time = now_nanos();
         match read_some(pipe, &mut self.buffer) {
+            // No data is available.
             Some(0) => return,
             Some(_) => {
                 output.line_splitter.feed(&self.buffer, time, &mut self.log);
-                let kind = if index == 0 { FrameKind::Output } else { FrameKind::Stderr };
+                let kind =
+                    if index == STDOUT_INDEX { FrameKind::Output } else { FrameKind::Stderr };
                 for client in self.clients.iter_mut().filter(|c| c.state == ClientState::Attached) {
                     client.send_output(kind, &self.buffer);
                 }
             }
-            // Reading a terminal fails once all processes have closed it.
+            // The output has ended. For a terminal, the read fails once all processes have closed
+            // it.
             None => {
                 output.line_splitter.finish(time, &mut self.log);
                 output.pipe = None;
@@ -377,7 +391,8 @@ impl Server {
             Request::Attach => {
                 let input: Vec<_> = self.input.iter().map(AsRawFd::as_raw_fd).collect();
                 self.clients[index].state = ClientState::Attached;
-                self.clients[index].send_ok(&[], &input);
+                let no_payload = [];
+                self.clients[index].send_ok(&no_payload, &input);
             }
             Request::CloseInput => {
                 // A terminal's input cannot be closed without affecting other clients.
@@ -395,7 +410,10 @@ impl Server {
                 self.clients[index].send_result(Ok(()));
             }
             Request::CheckUser(user) => self.check_user(index, &user),
-            Request::Exec(command) => self.exec(index, ExecKind::Command(&command), None),
+            Request::Exec(command) => {
+                let dedicated_streams = None;
+                self.exec(index, ExecKind::Command(&command), dedicated_streams);
+            }
             Request::Open { command, streams } => {
                 self.exec(index, ExecKind::Command(&command), Some(streams));
             }
@@ -436,10 +454,13 @@ impl Server {
         // The nix wrapper loses the status of a process that a real-time signal killed.
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             let pid = Pid::from_raw(pid.as_raw_nonzero().get());
-            let status = match status.terminating_signal() {
-                Some(signal) => exit_status(128 + signal, Some(signal)),
-                None => exit_status(status.exit_status().unwrap_or(0), None),
+            let signal = status.terminating_signal();
+            let code = match signal {
+                Some(signal) => SIGNAL_EXIT_OFFSET + signal,
+                None => status.exit_status().unwrap_or(0),
             };
+            let status =
+                ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() };
 
             if pid == self.container.init_pid {
                 self.exit_status = Some(status);
@@ -481,10 +502,6 @@ impl Server {
             client.send_final_exit(&status);
         }
     }
-}
-
-fn exit_status(code: i32, signal: Option<i32>) -> ExitStatus {
-    ExitStatus { code, signal, finished_at: now_nanos(), ..ExitStatus::default() }
 }
 
 /// Atomically writes the exit status file. The file is not synced, because a busy disk would delay

@@ -114,6 +114,7 @@ fn try_create(
     let secret_env = secrets::read_env(std::io::stdin().lock()).map_err(failure)?;
     let secrets =
         secrets::mount(&plan, run_dir, &secret_env, std::io::stdin().lock()).map_err(failure)?;
+    // The plan now refers to this descriptor, so it must stay open until the fork.
     let _network = open_network_namespace(&mut plan, host);
 
     if let Some(namespace) = &userns {
@@ -165,7 +166,9 @@ fn chown_streams(plan: &Plan, stdio: &ChildStdio, user: &user::User) -> Result<(
     let (uid, gid) = plan.to_host_owner(user.uid, user.gid);
     // If stdin is not kept open, its descriptor still refers to a host file, whose owner must not
     // be changed.
-    for end in if plan.stdin { &stdio[..] } else { &stdio[1..] } {
+    let [_stdin, outputs @ ..] = stdio;
+    let streams = if plan.stdin { stdio.as_slice() } else { outputs.as_slice() };
+    for end in streams {
         nix::unistd::fchown(end, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))
             .context("failed to change owner of standard stream")?;
     }
@@ -188,6 +191,7 @@ fn fork_first_process(
         child.channel.notify()?;
     }
 
+    // The child notifies once more when it is ready to be started.
     child.channel.wait()?;
     Ok(child.pid.as_raw())
 }
@@ -210,6 +214,7 @@ pub(super) fn populate_volumes(
 
         if let Err(CopyError { source, file }) = result {
             let mount_point = mounts::resolve_path(root, target).unwrap_or_else(|_| target.clone());
+            // `file` may be empty. Collecting the components drops the resulting trailing slash.
             let path: PathBuf = mount_point.join(file).components().collect();
             let path = path.display();
             return Err(failure(format!(

@@ -42,8 +42,9 @@ pub fn pipes(
         (None, stdout.try_clone().context("failed to duplicate pipe")?)
     };
 
-    let parent =
-        ParentStdio { input: with_input.then_some(input), outputs: [Some(output), errors] };
+    // Without input, the write end is closed, so the command reads EOF.
+    let input = if with_input { Some(input) } else { None };
+    let parent = ParentStdio { input, outputs: [Some(output), errors] };
     Ok(([stdin, stdout, stderr], parent))
 }
 

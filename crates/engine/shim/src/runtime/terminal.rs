@@ -29,9 +29,10 @@ pub fn allocate(size: TerminalSize, owner: u32) -> Result<(), Failure> {
 
 fn connect_streams(size: TerminalSize, owner: u32) -> nix::Result<()> {
     let (master, terminal) = open_pty_pair(size, owner)?;
+    // The payload is ignored: it only carries the descriptor.
     send_descriptors(libc::STDIN_FILENO, b"t", &[master.as_raw_fd()])?;
 
-    for target in 0..=2 {
+    for target in libc::STDIN_FILENO..=libc::STDERR_FILENO {
         // SAFETY: the source descriptor is open, and the target descriptor is no longer in use.
         Errno::result(unsafe { libc::dup2(terminal.as_raw_fd(), target) })?;
     }
@@ -73,6 +74,7 @@ fn open_pty_pair(size: TerminalSize, owner: u32) -> nix::Result<(OwnedFd, OwnedF
     let resolve = ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS;
     let master = openat2(&dir, PTMX, OpenHow::new().flags(flags).resolve(resolve))?;
 
+    // Unlock the terminal, set its size, and open it through the master instead of by its path.
     let unlocked: libc::c_int = 0;
     let size =
         libc::winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };

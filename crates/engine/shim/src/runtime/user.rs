@@ -19,6 +19,13 @@ const MAX_ACCOUNT_FILE_SIZE: u64 = 1 << 20;
 /// Largest ID that Docker accepts. Many programs store IDs as signed 32-bit integers.
 const MAX_ID: u32 = i32::MAX.cast_unsigned();
 
+// Positions of the fields in `/etc/passwd` (`NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL`). The name
+// and the ID have the same positions in `/etc/group`.
+const NAME_FIELD: usize = 0;
+const ID_FIELD: usize = 2;
+const PRIMARY_GROUP_FIELD: usize = 3;
+const HOME_FIELD: usize = 5;
+
 /// The reason why a user or a group cannot be resolved. The messages are Docker's.
 #[derive(Debug, thiserror::Error)]
 pub enum UserError {
@@ -116,7 +123,8 @@ pub fn resolve(
     let group_file = accounts.read("/etc/group");
 
     let (name, group) = match user.split_once(':') {
-        Some((name, group)) => (name, Some(group).filter(|group| !group.is_empty())),
+        Some((name, "")) => (name, None),
+        Some((name, group)) => (name, Some(group)),
         None => (user, None),
     };
     let name = if name.is_empty() { "0" } else { name };
@@ -153,19 +161,19 @@ struct Account<'a> {
 fn find_account<'a>(passwd: &'a str, user: &str) -> Result<Account<'a>, UserError> {
     let unknown = || UserError::UnknownUser(user.to_owned());
 
-    // The format is `NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL`.
     let mut entries = passwd.lines().map(split_fields);
-    let Some(fields) = entries.find(|fields| fields.len() >= 4 && entry_matches(fields, user))
+    let Some(fields) =
+        entries.find(|fields| fields.len() > PRIMARY_GROUP_FIELD && entry_matches(fields, user))
     else {
         let uid = parse_unlisted_id(user)?.ok_or_else(unknown)?;
         return Ok(Account { name: "", uid, gid: 0, home: "/" });
     };
 
     Ok(Account {
-        name: fields[0],
-        uid: parse_id(fields[2]).ok_or_else(unknown)?,
-        gid: parse_id(fields[3]).unwrap_or(0),
-        home: fields.get(5).copied().filter(|home| !home.is_empty()).unwrap_or("/"),
+        name: fields[NAME_FIELD],
+        uid: parse_id(fields[ID_FIELD]).ok_or_else(unknown)?,
+        gid: parse_id(fields[PRIMARY_GROUP_FIELD]).unwrap_or(0),
+        home: fields.get(HOME_FIELD).copied().filter(|home| !home.is_empty()).unwrap_or("/"),
     })
 }
 
@@ -173,19 +181,22 @@ fn split_fields(line: &str) -> Vec<&str> {
     line.split(':').collect()
 }
 
+/// Parses an ID. `u32::MAX` is rejected, because system calls take it as "leave unchanged".
 fn parse_id(text: &str) -> Option<u32> {
     text.parse().ok().filter(|id| *id < u32::MAX)
 }
 
 /// Returns whether the entry matches a name or numeric ID.
 fn entry_matches(entry: &[&str], name: &str) -> bool {
-    entry[0] == name || (parse_id(name).is_some() && parse_id(entry[2]) == parse_id(name))
+    entry[NAME_FIELD] == name
+        || parse_id(name).is_some_and(|id| parse_id(entry[ID_FIELD]) == Some(id))
 }
 
 fn group_id(groups: &str, group: &str) -> Result<u32, UserError> {
-    let entry = groups.lines().map(split_fields).find(|f| f.len() >= 3 && entry_matches(f, group));
+    let mut entries = groups.lines().map(split_fields);
+    let entry = entries.find(|fields| fields.len() > ID_FIELD && entry_matches(fields, group));
     let id = match entry {
-        Some(fields) => parse_id(fields[2]),
+        Some(fields) => parse_id(fields[ID_FIELD]),
         None => parse_unlisted_id(group)?,
     };
     id.ok_or_else(|| UserError::UnknownGroup(group.to_owned()))

@@ -33,6 +33,7 @@ use crate::wire::Failure;
 const NS_GET_USERNS: libc::Ioctl = 0xb701;
 /// Preserves capabilities across UID changes; see capabilities(7).
 const SECBIT_NO_SETUID_FIXUP: libc::c_ulong = 1 << 2;
+const NO_SECUREBITS: libc::c_ulong = 0;
 
 /// The reason why a container cannot run in a user namespace.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +78,7 @@ impl UserNamespace {
             let subject = format!("the owner of {}", source.display());
             map.check(&subject, meta.uid(), &[meta.gid()])?;
 
+            // Creating the mount is the test. It is dropped without being attached.
             let mapped = Attributes { user_namespace: Some(namespace), ..Attributes::default() };
             DetachedMount::open(source, *recursive, mapped).with_context(|| {
                 format!("filesystem of {} does not support ID-mapped mounts", source.display())
@@ -95,7 +97,10 @@ impl UserNamespace {
         let kind = fs::metadata(source).map(|meta| meta.file_type());
         let is_device = kind.is_ok_and(|kind| kind.is_char_device() || kind.is_block_device());
 
-        (!is_pseudo_fs && !is_device).then_some(self.namespace.as_raw_fd())
+        if is_pseudo_fs || is_device {
+            return None;
+        }
+        Some(self.namespace.as_raw_fd())
     }
 
     /// Calls `f` with an ID-mapped path to the volume, so that its files have the same IDs as the
@@ -116,7 +121,9 @@ impl UserNamespace {
         let mapped = fs::create_dir_all(target).and_then(|()| {
             let user_namespace = self.idmap_fd(dir);
             let mapped = Attributes { private: true, user_namespace, ..Attributes::default() };
-            let tree = DetachedMount::open(dir, dir != volume, mapped)?;
+            // The data directory may be a mount point, so a clone of its parent needs submounts.
+            let recursive = dir != volume;
+            let tree = DetachedMount::open(dir, recursive, mapped)?;
             tree.attach(File::open(target)?.as_fd())
         });
         mapped.with_context(|| format!("failed to create ID-mapped mount of {}", dir.display()))?;
@@ -132,10 +139,11 @@ impl UserNamespace {
         const OPERATION: &str = "failed to set filesystem IDs to container root";
         let (uid, gid) = self.root;
 
+        // Changing the filesystem UID would otherwise drop the capabilities for file access.
         set_securebits(SECBIT_NO_SETUID_FIXUP).context(OPERATION)?;
         setfsgid(Gid::from_raw(gid));
         setfsuid(Uid::from_raw(uid));
-        set_securebits(0).context(OPERATION)
+        set_securebits(NO_SECUREBITS).context(OPERATION)
     }
 
     /// Prepares the main process to enter the namespace as `user`.

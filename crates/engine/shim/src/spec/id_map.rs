@@ -69,7 +69,11 @@ impl IdMap {
 
 /// Maps `id` from the range of `count` IDs that starts at `from` to the one that starts at `to`.
 fn translate(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
-    id.checked_sub(from).filter(|offset| *offset < count)?.checked_add(to)
+    let offset = id.checked_sub(from)?;
+    if offset >= count {
+        return None;
+    }
+    to.checked_add(offset)
 }
 
 #[cfg(test)]

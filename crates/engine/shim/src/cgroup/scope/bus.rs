@@ -16,6 +16,13 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDSHAKE: &[u8] = b"\0AUTH EXTERNAL 30\r\nBEGIN\r\n";
 const MAX_HANDSHAKE_RESPONSE_LEN: u64 = 512;
 const UNIT_EXISTS: &str = "org.freedesktop.systemd1.UnitExists";
+// Job modes, which decide what happens if the new job conflicts with a queued one; see
+// systemctl(1).
+const JOB_MODE_FAIL: &str = "fail";
+const JOB_MODE_REPLACE: &str = "replace";
+// D-Bus signatures of the arguments; see org.freedesktop.systemd1(5).
+const START_TRANSIENT_UNIT_SIGNATURE: &str = "ssa(sv)a(sa(sv))";
+const STOP_UNIT_SIGNATURE: &str = "ss";
 
 /// Error from a call to systemd.
 #[derive(Debug, thiserror::Error)]
@@ -54,19 +61,19 @@ pub fn systemd_pid() -> Result<i32, BusError> {
 pub fn start_transient_unit(name: &str, properties: &[(&str, Value<'_>)]) -> Result<(), BusError> {
     let mut arguments = Encoder::default();
     arguments.string(name);
-    arguments.string("fail");
+    arguments.string(JOB_MODE_FAIL);
     arguments.properties(properties);
     // No auxiliary units.
     arguments.properties(&[]);
-    run_job(&arguments.into_call("StartTransientUnit", "ssa(sv)a(sa(sv))"))
+    run_job(&arguments.into_call("StartTransientUnit", START_TRANSIENT_UNIT_SIGNATURE))
 }
 
 /// Stops a unit and waits until it is inactive.
 pub fn stop_unit(name: &str) -> Result<(), BusError> {
     let mut arguments = Encoder::default();
     arguments.string(name);
-    arguments.string("replace");
-    run_job(&arguments.into_call("StopUnit", "ss"))
+    arguments.string(JOB_MODE_REPLACE);
+    run_job(&arguments.into_call("StopUnit", STOP_UNIT_SIGNATURE))
 }
 
 fn connect() -> Result<BufReader<UnixStream>, BusError> {
@@ -94,6 +101,8 @@ fn run_job(call: &[u8]) -> Result<(), BusError> {
     let mut connection = connect()?;
     connection.get_mut().write_all(call)?;
 
+    // The reply to the call names the job, and a later `JobRemoved` signal has its result. Signals
+    // about the jobs of other clients arrive on this connection too.
     let mut queued = None;
     while Instant::now() < deadline {
         match Message::read(&mut connection)? {

@@ -2,6 +2,10 @@
 //!
 //! The client in libcgroups cannot set unit dependencies and requires a bus daemon, and a general
 //! D-Bus library would add an async runtime to the shim.
+//!
+//! A message is a fixed header, an array of header fields and a body. Types are written as
+//! signatures: `b` is a boolean, `u` and `t` are 32-bit and 64-bit integers, `s` is a string, `o`
+//! an object path, `g` a signature, `v` a variant, and `aT` an array of `T`.
 
 use std::io::{self, Read};
 
@@ -15,6 +19,11 @@ const BODY_LEN_OFFSET: usize = 4;
 const FIELDS_LEN_OFFSET: usize = 12;
 /// Maximum length of the header fields or the body of a received message.
 const MAX_PART_LEN: usize = 1 << 24;
+/// Alignment of structs and of the body, in bytes.
+const STRUCT_ALIGNMENT: usize = 8;
+const NO_FLAGS: u8 = 0;
+/// Serial number of every call. It is constant because a connection makes only one call.
+const CALL_SERIAL: u32 = 1;
 
 // Message types.
 const METHOD_CALL: u8 = 1;
@@ -79,9 +88,9 @@ impl Encoder {
     /// Appends an array of type `a(sv)`. An empty one is also a valid array of any other struct
     /// type.
     pub fn properties(&mut self, properties: &[(&str, Value<'_>)]) {
-        self.array(8, |encoder| {
+        self.array(STRUCT_ALIGNMENT, |encoder| {
             for (name, value) in properties {
-                encoder.align(8);
+                encoder.align(STRUCT_ALIGNMENT);
                 encoder.string(name);
                 encoder.variant(value);
             }
@@ -105,7 +114,7 @@ impl Encoder {
             }
             Value::Strings(texts) => {
                 self.signature("as");
-                self.array(4, |encoder| {
+                self.array(size_of::<u32>(), |encoder| {
                     for text in texts {
                         encoder.string(text);
                     }
@@ -113,7 +122,7 @@ impl Encoder {
             }
             Value::U32s(numbers) => {
                 self.signature("au");
-                self.array(4, |encoder| {
+                self.array(size_of::<u32>(), |encoder| {
                     for number in numbers {
                         encoder.u32(*number);
                     }
@@ -125,12 +134,13 @@ impl Encoder {
     /// Returns a call of a method of systemd's manager object, with the encoded values as its
     /// arguments.
     pub fn into_call(self, method: &str, signature: &str) -> Vec<u8> {
-        let mut message = Self(vec![NATIVE_ENDIAN, METHOD_CALL, 0, PROTOCOL_VERSION]);
-        message.u32(length(self.0.len()));
-        // The serial number is constant because a connection makes only one call.
-        message.u32(1);
+        let Self(body) = self;
+        let mut message = Self(vec![NATIVE_ENDIAN, METHOD_CALL, NO_FLAGS, PROTOCOL_VERSION]);
+        message.u32(length(body.len()));
+        message.u32(CALL_SERIAL);
 
-        message.array(8, |encoder| {
+        // Each header field is a struct of its code and a variant.
+        message.array(STRUCT_ALIGNMENT, |encoder| {
             for (code, kind, text) in [
                 (FIELD_PATH, "o", "/org/freedesktop/systemd1"),
                 (FIELD_INTERFACE, "s", "org.freedesktop.systemd1.Manager"),
@@ -138,15 +148,15 @@ impl Encoder {
                 (FIELD_DESTINATION, "s", "org.freedesktop.systemd1"),
                 (FIELD_SIGNATURE, "g", signature),
             ] {
-                encoder.align(8);
+                encoder.align(STRUCT_ALIGNMENT);
                 encoder.0.push(code);
                 encoder.signature(kind);
                 if kind == "g" { encoder.signature(text) } else { encoder.string(text) }
             }
         });
 
-        message.align(8);
-        message.0.extend(self.0);
+        message.align(STRUCT_ALIGNMENT);
+        message.0.extend(body);
         message.0
     }
 }
@@ -162,36 +172,57 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    fn take(&mut self, alignment: usize, len: usize) -> Option<&'a [u8]> {
-        let start = self.position.next_multiple_of(alignment);
+    /// Skips the padding up to a multiple of `alignment`.
+    fn align(&mut self, alignment: usize) {
+        self.position = self.position.next_multiple_of(alignment);
+    }
+
+    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
+        let start = self.position;
         self.position = start.checked_add(len)?;
         self.bytes.get(start..self.position)
     }
 
-    fn u32(&mut self) -> Option<usize> {
-        u32::from_ne_bytes(self.take(4, 4)?.try_into().ok()?).try_into().ok()
+    fn byte(&mut self) -> Option<u8> {
+        self.take(1)?.first().copied()
     }
 
+    fn u32(&mut self) -> Option<usize> {
+        self.align(size_of::<u32>());
+        let bytes = self.take(size_of::<u32>())?.try_into().ok()?;
+        usize::try_from(u32::from_ne_bytes(bytes)).ok()
+    }
+
+    /// Reads `len` bytes of text, and skips the NUL that follows them.
     fn text(&mut self, len: usize) -> Option<&'a str> {
-        std::str::from_utf8(&self.take(1, len.checked_add(1)?)?[..len]).ok()
+        let text = self.take(len)?;
+        let _terminator = self.byte()?;
+        std::str::from_utf8(text).ok()
     }
 
     fn string(&mut self) -> Option<&'a str> {
-        self.u32().and_then(|len| self.text(len))
+        let len = self.u32()?;
+        self.text(len)
     }
 
     fn signature(&mut self) -> Option<&'a str> {
-        self.take(1, 1).and_then(|len| self.text(len[0].into()))
+        let len = self.byte()?;
+        self.text(len.into())
     }
 
     /// Returns the text of the header field `wanted`.
     fn find_field(&mut self, wanted: u8) -> Option<&'a str> {
         loop {
-            let code = self.take(8, 1)?[0];
+            self.align(STRUCT_ALIGNMENT);
+            let code = self.byte()?;
             let text = match self.signature()? {
                 "s" | "o" => self.string()?,
                 "g" => self.signature()?,
-                "u" => self.u32().map(|_| "")?,
+                // No numeric field is needed, so skip the value.
+                "u" => {
+                    self.u32()?;
+                    ""
+                }
                 _ => return None,
             };
             if code == wanted {
@@ -226,7 +257,7 @@ impl Message {
         let body_len = part_len(&header, BODY_LEN_OFFSET)?;
         let fields_len = part_len(&header, FIELDS_LEN_OFFSET)?;
 
-        let body_start = fields_len.next_multiple_of(8);
+        let body_start = fields_len.next_multiple_of(STRUCT_ALIGNMENT);
         let mut rest = vec![0; body_start + body_len];
         input.read_exact(&mut rest)?;
 

@@ -75,7 +75,8 @@ impl Slice {
         path
     }
 
-    /// Returns `child` as a descendant of this slice.
+    /// Returns `child` as a descendant of this slice. In `a.slice`, both `b.slice` and `a-b.slice`
+    /// become `a-b.slice`, and both the root slice and `a.slice` become `a.slice`.
     pub fn nest(&self, child: Self) -> Self {
         let prefix = format!("{}-", self.stem);
         if self.stem == ROOT || child.stem.starts_with(&prefix) {

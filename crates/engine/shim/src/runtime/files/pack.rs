@@ -34,7 +34,8 @@ pub fn pack(path: &Path, name: &str, output: impl Write) -> io::Result<()> {
         if !name.as_os_str().is_empty() {
             packer.add(inode, name)?;
         }
-        Ok(inode.metadata().is_dir() && !is_pseudo_filesystem(inode))
+        let should_descend = inode.metadata().is_dir() && !is_pseudo_filesystem(inode);
+        Ok(should_descend)
     })?;
     packer.archive.into_inner()?.flush()
 }
@@ -61,19 +62,19 @@ impl<W: Write> Packer<W> {
 
         if metadata.is_dir() {
             // Joining an empty component adds the trailing slash.
-            self.append(header, &name.join(""), None, io::empty())
+            self.append(header, &name.join(""), io::empty())
         } else if metadata.is_symlink() {
-            self.append(header, name, Some(&inode.link_target()?), io::empty())
+            self.append_link(header, name, &inode.link_target()?)
         } else if !metadata.is_file() {
             Ok(())
         } else if let Some(first) = self.hard_link_target(inode, name) {
             header.set_entry_type(EntryType::Link);
-            self.append(header, name, Some(&first), io::empty())
+            self.append_link(header, name, &first)
         } else {
             header.set_size(metadata.len());
             // The file may change its length while it is read, but the entry must match its header.
             let data = inode.open()?.take(metadata.len()).chain(io::repeat(0)).take(metadata.len());
-            self.append(header, name, None, data)
+            self.append(header, name, data)
         }
     }
 
@@ -87,24 +88,23 @@ impl<W: Write> Packer<W> {
 
         let first =
             self.hard_links.entry((metadata.dev(), metadata.ino())).or_insert_with(|| name.into());
-        (first != name).then(|| first.clone())
+        if first == name { None } else { Some(first.clone()) }
     }
 
-    /// Appends an entry with exactly these names. The tar crate would strip a leading `./` and
-    /// reject a leading `/`, but clients replace these prefixes with the destination name.
-    fn append(
-        &mut self,
-        mut header: Header,
-        name: &Path,
-        link: Option<&Path>,
-        data: impl Read,
-    ) -> io::Result<()> {
+    /// Appends an entry with exactly this name. The tar crate would strip a leading `./` and reject
+    /// a leading `/`, but clients replace these prefixes with the destination name.
+    fn append(&mut self, mut header: Header, name: &Path, data: impl Read) -> io::Result<()> {
         header.as_old_mut().name = self.name_field(name, EntryType::GNULongName)?;
-        if let Some(link) = link {
-            header.as_old_mut().linkname = self.name_field(link, EntryType::GNULongLink)?;
-        }
         header.set_cksum();
         self.archive.append(&header, data)
+    }
+
+    /// Like [`Self::append`], for a symlink or a hard link to `target`.
+    fn append_link(&mut self, mut header: Header, name: &Path, target: &Path) -> io::Result<()> {
+        header.as_old_mut().name = self.name_field(name, EntryType::GNULongName)?;
+        header.as_old_mut().linkname = self.name_field(target, EntryType::GNULongLink)?;
+        header.set_cksum();
+        self.archive.append(&header, io::empty())
     }
 
     /// Returns the header field for a name. A name that does not fit is first appended as an entry
@@ -115,6 +115,7 @@ impl<W: Write> Packer<W> {
             let mut header = Header::new_gnu();
             header.as_old_mut().name = to_header_field(LONG_NAME_ENTRY);
             header.set_entry_type(long_type);
+            // The entry's data is the name with a terminating NUL.
             header.set_size(name.len() as u64 + 1);
             header.set_cksum();
             self.archive.append(&header, name.chain(&[0][..]))?;

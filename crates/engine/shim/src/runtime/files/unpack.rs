@@ -46,7 +46,7 @@ pub fn unpack(
         }
     }
 
-    directories.sort_by(|a, b| b.0.cmp(&a.0));
+    directories.sort_by(|(a, _), (b, _)| b.cmp(a));
     for (path, entry) in directories {
         extract(entry, directory, &path, owner.as_ref())?;
     }
@@ -57,10 +57,14 @@ pub fn unpack(
 
 /// Returns the path of an entry, or `None` if it is not beneath `directory`.
 fn destination(directory: &Path, name: &Path) -> Option<PathBuf> {
-    let is_beneath = !name.components().any(|part| part == Component::ParentDir);
+    if name.components().any(|part| part == Component::ParentDir) {
+        return None;
+    }
+
+    // Drop a leading `/` or `.`. If nothing else is left, the entry is the directory itself.
     let names = name.components().filter(|part| matches!(part, Component::Normal(_)));
     let path: PathBuf = directory.components().chain(names).collect();
-    (is_beneath && path != directory).then_some(path)
+    if path == directory { None } else { Some(path) }
 }
 
 fn extract(
@@ -100,15 +104,25 @@ fn check_destination(directory: &Path) -> io::Result<()> {
 fn remove_conflicting(path: &Path, kind: EntryType, replace_types: bool) -> io::Result<()> {
     let Ok(existing) = fs::symlink_metadata(path) else { return Ok(()) };
 
-    match (kind.is_dir(), existing.is_dir()) {
-        (true, _) if path.is_dir() => Ok(()),
-        (true, _) if replace_types => fs::remove_file(path),
-        (true, _) => Err(type_conflict(path, "non-directory", "directory")),
-        (false, true) if replace_types => fs::remove_dir_all(path),
-        (false, true) => Err(type_conflict(path, "directory", "non-directory")),
-        (false, false) if kind.is_hard_link() => fs::remove_file(path),
-        (false, false) => Ok(()),
+    if kind.is_dir() {
+        if path.is_dir() {
+            return Ok(());
+        }
+        if !replace_types {
+            return Err(type_conflict(path, "non-directory", "directory"));
+        }
+        return fs::remove_file(path);
     }
+
+    if existing.is_dir() {
+        if !replace_types {
+            return Err(type_conflict(path, "directory", "non-directory"));
+        }
+        return fs::remove_dir_all(path);
+    }
+
+    // The tar crate replaces an existing file with any entry but a hard link.
+    if kind.is_hard_link() { fs::remove_file(path) } else { Ok(()) }
 }
 
 fn type_conflict(path: &Path, old_type: &str, new_type: &str) -> io::Error {

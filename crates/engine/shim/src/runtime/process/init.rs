@@ -44,6 +44,7 @@ impl Init {
     /// Forks after confinement. Returns in the child, which then executes the command. The parent
     /// closes `descriptors`, becomes init and never returns.
     pub fn fork_command(self, descriptors: &[RawFd]) -> Result<(), Failure> {
+        // Block all signals before the fork, so that init loses none before it waits for them.
         let all = SigSet::all();
         let _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&all), None);
 
@@ -114,8 +115,11 @@ fn forward_signals(child: Pid, signals: &SigSet) -> ! {
         // SAFETY: the signal set is valid, and the signal information is optional.
         match unsafe { libc::sigwaitinfo(signals.as_ref(), std::ptr::null_mut()) } {
             libc::SIGCHLD => reap(child),
-            // SAFETY: `kill` takes no pointers.
-            signal @ 1.. => _ = unsafe { libc::kill(child.as_raw(), signal) },
+            signal if signal > 0 => {
+                // SAFETY: `kill` takes no pointers.
+                unsafe { libc::kill(child.as_raw(), signal) };
+            }
+            // The wait was interrupted.
             _ => {}
         }
     }
@@ -125,8 +129,10 @@ fn forward_signals(child: Pid, signals: &SigSet) -> ! {
 fn reap(child: Pid) {
     while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
         if pid.as_raw_nonzero().get() == child.as_raw() {
-            let killed = status.terminating_signal().map(|signal| SIGNAL_EXIT_OFFSET + signal);
-            exit(killed.or(status.exit_status()).unwrap_or(0));
+            match status.terminating_signal() {
+                Some(signal) => exit(SIGNAL_EXIT_OFFSET + signal),
+                None => exit(status.exit_status().unwrap_or(0)),
+            }
         }
     }
 }

@@ -9,6 +9,23 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Instruction(pub u16, pub u8, pub u8, pub u32);
 
+impl Instruction {
+    /// Loads the 32-bit field at `offset` in `seccomp_data`.
+    pub const fn load(offset: u32) -> Self {
+        Self(LOAD, 0, 0, offset)
+    }
+
+    /// Skips the next `count` instructions unless the loaded field equals `value`.
+    pub const fn skip_unless_equal(value: u32, count: u8) -> Self {
+        Self(JUMP_IF_EQUAL, 0, count, value)
+    }
+
+    /// Ends the program with a `SECCOMP_RET_*` action.
+    pub const fn return_action(action: u32) -> Self {
+        Self(RETURN, 0, 0, action)
+    }
+}
+
 pub const LOAD: u16 = (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS) as u16;
 pub const JUMP_IF_EQUAL: u16 = (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K) as u16;
 pub const RETURN: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
@@ -27,14 +44,23 @@ const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
 const AUDIT_ARCH_AARCH64: u32 = 0xc000_00b7;
 const AUDIT_ARCH_ARM: u32 = 0x4000_0028;
 
+/// First number of the x32 system calls, which share the architecture of x86-64.
+const X32_SYSCALL_BASE: u32 = 1 << 30;
+/// First number of the calls that are private to 32-bit Arm, such as `set_tls`.
+const ARM_PRIVATE_BASE: u32 = 0xf_0000;
+
 /// Upper bound for the number of entries in a system call table.
 pub const TABLE_SIZE: u32 = 1024;
 
 /// Returns the system call tables of this host, as the architecture and the first number.
 pub fn tables() -> &'static [(u32, u32)] {
     match std::env::consts::ARCH {
-        "x86_64" => &[(AUDIT_ARCH_X86_64, 0), (AUDIT_ARCH_I386, 0), (AUDIT_ARCH_X86_64, 1 << 30)],
-        "aarch64" => &[(AUDIT_ARCH_AARCH64, 0), (AUDIT_ARCH_ARM, 0), (AUDIT_ARCH_ARM, 0xf_0000)],
+        "x86_64" => {
+            &[(AUDIT_ARCH_X86_64, 0), (AUDIT_ARCH_I386, 0), (AUDIT_ARCH_X86_64, X32_SYSCALL_BASE)]
+        }
+        "aarch64" => {
+            &[(AUDIT_ARCH_AARCH64, 0), (AUDIT_ARCH_ARM, 0), (AUDIT_ARCH_ARM, ARM_PRIVATE_BASE)]
+        }
         _ => &[],
     }
 }
@@ -96,16 +122,20 @@ pub fn allowed_ranges(program: &[Instruction]) -> Option<Vec<Instruction>> {
         }
 
         // Another architecture skips the load, the search and the return.
+        let skipped = u8::try_from(1 + bounds.len() + 1).ok()?;
         result.extend([
-            Instruction(LOAD, 0, 0, ARCH_OFFSET),
-            Instruction(JUMP_IF_EQUAL, 0, u8::try_from(bounds.len() + 2).ok()?, arch),
-            Instruction(LOAD, 0, 0, SYSCALL_NR_OFFSET),
+            Instruction::load(ARCH_OFFSET),
+            Instruction::skip_unless_equal(arch, skipped),
+            Instruction::load(SYSCALL_NR_OFFSET),
         ]);
-        let end = result.len() + bounds.len();
-        push_search(&mut result, &bounds, 0, end)?;
-        result.push(Instruction(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW));
+
+        let bounds_passed = 0;
+        let allow_index = result.len() + bounds.len();
+        push_search(&mut result, &bounds, bounds_passed, allow_index)?;
+        result.push(Instruction::return_action(libc::SECCOMP_RET_ALLOW));
     }
-    (!result.is_empty()).then_some(result)
+
+    if result.is_empty() { None } else { Some(result) }
 }
 
 /// Returns the numbers at which `program` switches between allowing and not allowing system calls
@@ -114,6 +144,7 @@ fn range_bounds(program: &[Instruction], arch: u32, first: u32) -> Vec<u32> {
     let end = first + TABLE_SIZE;
     let mut bounds = Vec::new();
     let mut was_allowed = false;
+    // `end` itself counts as not allowed, which closes a range that reaches the end of the table.
     for number in first..=end {
         let is_allowed =
             number < end && evaluate(program, &[number, arch]) == Some(libc::SECCOMP_RET_ALLOW);
@@ -129,23 +160,25 @@ fn range_bounds(program: &[Instruction], arch: u32, first: u32) -> Vec<u32> {
 /// precede `bounds`.
 ///
 /// Bounds alternate between the start and the end of a range, so a system call is allowed if it
-/// has passed an odd number of them. The search then jumps to the instruction at `end`, and
+/// has passed an odd number of them. The search then jumps to the instruction at `allow_index`, and
 /// otherwise past it.
 fn push_search(
     program: &mut Vec<Instruction>,
     bounds: &[u32],
     passed: usize,
-    end: usize,
+    allow_index: usize,
 ) -> Option<()> {
     let (lower, rest) = bounds.split_at(bounds.len() / 2);
     let Some((&bound, upper)) = rest.split_first() else { return Some(()) };
     let upper_passed = passed + lower.len() + 1;
 
-    // The search of the lower half follows this instruction, and that of the upper half follows it.
-    // Jump offsets are relative to the next instruction.
-    let offset_to_end = end - (program.len() + 1);
-    let exit =
-        |passed: usize| if passed.is_multiple_of(2) { offset_to_end + 1 } else { offset_to_end };
+    // This instruction is followed by the search of the lower half, and then by that of the upper
+    // half. An empty half ends the search. Jump offsets are relative to the next instruction.
+    let offset_to_allow = allow_index - (program.len() + 1);
+    let exit = |passed: usize| {
+        let is_allowed = passed % 2 == 1;
+        if is_allowed { offset_to_allow } else { offset_to_allow + 1 }
+    };
     let if_true = if upper.is_empty() { exit(upper_passed) } else { lower.len() };
     let if_false = if lower.is_empty() { exit(passed) } else { 0 };
     program.push(Instruction(
@@ -155,6 +188,6 @@ fn push_search(
         bound,
     ));
 
-    push_search(program, lower, passed, end)?;
-    push_search(program, upper, upper_passed, end)
+    push_search(program, lower, passed, allow_index)?;
+    push_search(program, upper, upper_passed, allow_index)
 }

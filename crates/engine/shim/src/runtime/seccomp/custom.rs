@@ -132,6 +132,7 @@ fn parse_action(name: &str, errno: Option<u32>) -> Result<ScmpAction, ProfileErr
 }
 
 fn parse_comparison(argument: &Argument) -> Result<ScmpArgCompare, ProfileError> {
+    // For a masked comparison, `value` is the mask and `valueTwo` is the expected result.
     let (op, datum) = match argument.op.parse() {
         Ok(ScmpCompareOp::MaskedEqual(_)) => {
             (ScmpCompareOp::MaskedEqual(argument.value), argument.value_two)
@@ -165,13 +166,14 @@ fn architectures(profile: &Profile) -> Result<Vec<ScmpArch>, ProfileError> {
 
 impl Rule {
     fn syscall_names(&self) -> impl Iterator<Item = &String> {
-        let single = Some(&self.name).filter(|name| !name.is_empty());
+        let single = if self.name.is_empty() { None } else { Some(&self.name) };
         self.names.iter().flatten().chain(single)
     }
 
     fn applies(&self, host: &Host<'_>) -> bool {
         let included = self.includes.as_ref().is_none_or(|condition| condition.matches_all(host));
-        included && !self.excludes.as_ref().is_some_and(|condition| condition.matches_any(host))
+        let excluded = self.excludes.as_ref().is_some_and(|condition| condition.matches_any(host));
+        included && !excluded
     }
 }
 

@@ -23,7 +23,9 @@ const MAX_PENDING_BYTES: usize = 64 << 10;
 /// Write timeout for flushing to a slow client after the container exits.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connection state.
+/// Connection state. A connection starts in `Requesting` and becomes `Done` when its request has
+/// been read. If the response takes longer, the server then selects one of the waiting states, and
+/// the last frame makes the connection `Done` again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientState {
     /// Reading the request.
@@ -94,6 +96,7 @@ impl Client {
                     self.disconnected = true;
                     return Ok(None);
                 }
+                // Any byte after the request asks to detach.
                 Ok(_) if self.state != ClientState::Requesting => self.detach_requested = true,
                 Ok(count) => self.request_buffer.extend_from_slice(&buffer[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -135,6 +138,7 @@ impl Client {
                 }
             }
         }
+        // Release the buffer's memory, which `clear` would keep.
         self.write_buffer = Vec::new();
     }
 

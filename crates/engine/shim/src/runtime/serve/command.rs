@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::client::ClientState;
-use super::{Server, hook, max_drain_reads};
+use super::{STDOUT_INDEX, Server, hook, max_drain_reads};
 use crate::exit::ExitStatus;
 use crate::runtime::exec::{ExecKind, ExecTarget, SpawnedExec, resolve_user, spawn};
 use crate::runtime::failure;
@@ -59,6 +59,7 @@ impl RunningExec {
         // The read fails if the pipe is still open, but retains the data read so far.
         let _ = pipe.take(MAX_FAILURE_BYTES).read_to_string(&mut text);
 
+        // On success, exec closes the pipe without any data.
         match serde_json::from_str(&text) {
             Ok(failure) => Some(Err(failure)),
             Err(_) => Some(Ok(())),
@@ -85,8 +86,10 @@ impl RunningExec {
         // Closing the outputs causes writes to fail and hangs up a terminal.
         self.streams.outputs = [None, None];
 
-        // Signal the command's process group, which includes its descendants.
-        for target in [Pid::from_raw(-self.pid.as_raw()), self.pid] {
+        // Signal the command's process group, which includes its descendants. Also signal the
+        // command itself, which may not have created the group yet.
+        let process_group = Pid::from_raw(-self.pid.as_raw());
+        for target in [process_group, self.pid] {
             let _ = kill(target, signal);
             // Resume stopped processes so that the signal is delivered.
             let _ = kill(target, Signal::SIGCONT);
@@ -135,9 +138,11 @@ impl Server {
             return Err(failure("the container is not running"));
         }
 
-        let spawned = spawn(&self.exec_target(), ExecKind::Command(command), None)?;
+        let dedicated_streams = None;
+        let has_terminal = false;
+        let spawned = spawn(&self.exec_target(), ExecKind::Command(command), dedicated_streams)?;
         let pid = spawned.pid;
-        let running = RunningExec::new(spawned, OutputReader::Discard, false);
+        let running = RunningExec::new(spawned, OutputReader::Discard, has_terminal);
         self.execs.push(running.ok_or_else(|| failure("failed to configure the output pipe"))?);
         Ok(pid)
     }
@@ -184,7 +189,10 @@ impl Server {
 
     pub(super) fn read_exec_output(&mut self, index: usize, output: usize) {
         let command = &mut self.execs[index];
-        let Some(count @ 1..) = command.read(output, &mut self.buffer) else { return };
+        let Some(count) = command.read(output, &mut self.buffer) else { return };
+        if count == 0 {
+            return;
+        }
 
         if let Some(run) = hook::find_by_pid(&mut self.hooks, command.pid) {
             run.add_output(&self.buffer[..count]);
@@ -206,12 +214,13 @@ impl Server {
     }
 
     pub(super) fn handle_exec_exit(&mut self, index: usize, status: &ExitStatus) {
+        // A short command may exit before its status pipe was polled. Its start is reported first.
         self.report_exec_status(index);
 
         // Clients that read directly drain the pipe themselves.
         if self.execs[index].reader != OutputReader::Client {
-            for _ in 0..max_drain_reads(&self.execs[index].streams.outputs[0]) {
-                self.read_exec_output(index, 0);
+            for _ in 0..max_drain_reads(&self.execs[index].streams.outputs[STDOUT_INDEX]) {
+                self.read_exec_output(index, STDOUT_INDEX);
             }
         }
 

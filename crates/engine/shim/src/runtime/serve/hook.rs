@@ -35,8 +35,12 @@ impl HookRun {
 
     /// Appends output and discards all but its end.
     pub fn add_output(&mut self, bytes: &[u8]) {
-        self.output.extend_from_slice(&bytes[bytes.len().saturating_sub(OUTPUT_TAIL_LEN)..]);
-        self.output.drain(..self.output.len().saturating_sub(OUTPUT_TAIL_LEN));
+        // Copy only the end of a large read, so that the buffer stays small.
+        let skipped = bytes.len().saturating_sub(OUTPUT_TAIL_LEN);
+        self.output.extend_from_slice(&bytes[skipped..]);
+
+        let excess = self.output.len().saturating_sub(OUTPUT_TAIL_LEN);
+        self.output.drain(..excess);
     }
 
     /// Records a failure unless there is an earlier one.
@@ -70,6 +74,7 @@ impl Server {
         };
 
         self.clients[client_index].state = ClientState::Hook(index);
+        // The hook has already finished, or could not be started.
         if self.hooks[index].pid.is_none() {
             self.report_hook(index);
         }
@@ -122,11 +127,17 @@ impl Server {
     /// Kills the hooks whose timeout has expired, including their descendants.
     pub(super) fn kill_expired_hooks(&mut self) {
         for hook in &mut self.hooks {
-            let expired = hook.deadline.take_if(|deadline| *deadline <= Instant::now());
-            let (Some(_), Some(pid)) = (expired, hook.pid) else { continue };
+            let is_expired = hook.deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if !is_expired {
+                continue;
+            }
+            hook.deadline = None;
+            let Some(pid) = hook.pid else { continue };
 
+            // The outcome is reported when the killed process is reaped.
             hook.fail(HookFailure::TimedOut(hook.timeout));
-            for target in [Pid::from_raw(-pid.as_raw()), pid] {
+            let process_group = Pid::from_raw(-pid.as_raw());
+            for target in [process_group, pid] {
                 let _ = kill(target, Signal::SIGKILL);
             }
         }

@@ -9,6 +9,11 @@
 //! Sockets are created one at a time in a child of the shim. If a container exceeds a rate limit,
 //! the child joins the container's cgroup so that the work is charged against the container's
 //! resource limits.
+//!
+//! In this module, the *caller* is the container's process that made the call, a *listener* is the
+//! descriptor on which the calls of one filter arrive, and the *handler* is the child of the shim.
+//! A handler that succeeds completes the call itself. One that fails exits with an errno, which the
+//! shim returns to the caller.
 
 use std::fs::{self, File};
 use std::io;
@@ -98,9 +103,9 @@ impl SeccompNotifier {
     /// Returns the descriptors to poll: the registration socket, followed by the listeners.
     /// Listeners are omitted while a call is pending.
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let listeners = self.listeners.iter().filter(|_| self.pending_call.is_none());
-        let listeners = listeners.map(|listener| &listener.fd);
-        std::iter::once(&self.registration_receiver).chain(listeners).map(AsFd::as_fd)
+        let listeners = if self.pending_call.is_none() { self.listeners.as_slice() } else { &[] };
+        let listeners = listeners.iter().map(|listener| listener.fd.as_fd());
+        std::iter::once(self.registration_receiver.as_fd()).chain(listeners)
     }
 
     /// Handles an event on the descriptor at `index` in [`Self::sources`].
@@ -115,6 +120,7 @@ impl SeccompNotifier {
         if self.pending_call.is_some() {
             return;
         }
+        // Without a notification, the event is a hangup: the filter's last process has exited.
         if !events.contains(PollFlags::POLLIN) {
             listener.closed = true;
             return;
@@ -123,8 +129,8 @@ impl SeccompNotifier {
         match receive(&listener.fd) {
             Ok(Some(call)) => {
                 let is_within_limit = self.rate_limiter.try_acquire(Instant::now());
-                let charged = if is_within_limit { None } else { Some(container) };
-                match spawn_handler(&listener.fd, &call, charged) {
+                let charge_to = if is_within_limit { None } else { Some(container) };
+                match spawn_handler(&listener.fd, &call, charge_to) {
                     Ok(pending_call) => self.pending_call = Some(pending_call),
                     Err(error) => fail_call(&listener.fd, call.id, error),
                 }
@@ -142,6 +148,7 @@ impl SeccompNotifier {
         };
 
         let error = match status {
+            // The handler was killed, for example by the OOM killer in the container's cgroup.
             ExitStatus { signal: Some(_), .. } => Errno::ENOMEM,
             ExitStatus { code: 0, .. } => return,
             ExitStatus { code, .. } => Errno::from_raw(*code),
@@ -201,16 +208,16 @@ fn receive(listener: &OwnedFd) -> nix::Result<Option<libc::seccomp_notif>> {
     }
 }
 
-/// Handles the call in a child process, which joins the cgroup of `charged` if it is set.
+/// Handles the call in a child process, which joins the cgroup of `charge_to` if it is set.
 fn spawn_handler(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
-    charged: Option<&Container>,
+    charge_to: Option<&Container>,
 ) -> nix::Result<PendingCall> {
     let copy = listener.try_clone().map_err(|e| errno(&e))?;
     // SAFETY: this process is single-threaded, so the child can safely allocate.
     match unsafe { nix::unistd::fork() }? {
-        ForkResult::Child => match handle_call(listener, call, charged) {
+        ForkResult::Child => match handle_call(listener, call, charge_to) {
             Ok(()) => exit(0),
             // Return the errno as the exit code; all values fit.
             Err(error) => exit((error as i32).max(1)),
@@ -225,9 +232,9 @@ fn spawn_handler(
 fn handle_call(
     listener: &OwnedFd,
     call: &libc::seccomp_notif,
-    charged: Option<&Container>,
+    charge_to: Option<&Container>,
 ) -> nix::Result<()> {
-    if let Some(container) = charged {
+    if let Some(container) = charge_to {
         cgroup::join(&container.cgroup, container.init_pid.as_raw()).map_err(|e| errno(&e))?;
     }
 
@@ -243,8 +250,9 @@ fn errno(error: &io::Error) -> Errno {
 
 /// Reads the arguments from the caller's memory. Fails if the address family is not allowed.
 fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<SocketArgs> {
-    let address = call.data.args[1] & 0xffff_ffff;
-    let mut words = [[0; 4]; 3];
+    // The second argument of `socketcall` is a 32-bit pointer to the three arguments of `socket`.
+    let address = call.data.args[1] & u64::from(u32::MAX);
+    let mut words = [[0; size_of::<libc::c_int>()]; 3];
     let memory = File::open(format!("/proc/{}/mem", call.pid)).map_err(|_| Errno::EFAULT)?;
     memory.read_exact_at(words.as_flattened_mut(), address).map_err(|_| Errno::EFAULT)?;
 
@@ -267,6 +275,7 @@ fn read_request(listener: &OwnedFd, call: &libc::seccomp_notif) -> nix::Result<S
 fn open_socket(call: &libc::seccomp_notif, request: &SocketArgs) -> nix::Result<OwnedFd> {
     let status = fs::read_to_string(format!("/proc/{}/status", call.pid));
     let status = status.map_err(|_| Errno::ESRCH)?;
+    // procfs reports the effective capabilities as a hexadecimal mask.
     let caps = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let caps = caps.and_then(|text| u64::from_str_radix(text.trim(), 16).ok()).unwrap_or(0);
 

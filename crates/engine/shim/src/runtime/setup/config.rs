@@ -14,6 +14,8 @@ use crate::runtime::user::User;
 use crate::spec::Sharing;
 
 const OCI_VERSION: &str = "1.0.2";
+/// The default environment of the hooks that run before the container's own is set.
+const EMPTY_ENV: &[String] = &[];
 
 /// A configuration that is available to the container's hooks.
 pub struct OciConfig<'a> {
@@ -38,13 +40,13 @@ impl<'a> OciConfig<'a> {
 
     /// Runs the `prestart` and `createRuntime` hooks. Called in the host's namespaces.
     pub fn run_runtime_hooks(&self, container_pid: Pid) -> Result<(), OperationError> {
-        self.run_stage("prestart", container_pid, &[])?;
-        self.run_stage("createRuntime", container_pid, &[])
+        self.run_stage("prestart", container_pid, EMPTY_ENV)?;
+        self.run_stage("createRuntime", container_pid, EMPTY_ENV)
     }
 
     /// Runs the `createContainer` hooks. Called in the container's namespaces, before `pivot_root`.
     pub fn run_create_hooks(&self) -> Result<(), OperationError> {
-        self.run_stage("createContainer", Pid::this(), &[])
+        self.run_stage("createContainer", Pid::this(), EMPTY_ENV)
     }
 
     /// Runs the `startContainer` hooks. Called in the container, with its environment as the
@@ -101,8 +103,9 @@ fn render(plan: &Plan, user: &User, root: &Path) -> Value {
     }
 
     for (stage, hook) in &plan.hooks {
-        let hooks = config["hooks"][stage].as_array().cloned().unwrap_or_default();
-        config["hooks"][stage] = hooks.into_iter().chain([json!(hook)]).collect();
+        let mut hooks = config["hooks"][stage].as_array().cloned().unwrap_or_default();
+        hooks.push(json!(hook));
+        config["hooks"][stage] = Value::Array(hooks);
     }
     config
 }

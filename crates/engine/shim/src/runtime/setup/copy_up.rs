@@ -40,6 +40,8 @@ use crate::plan::VOLUME_DATA_DIR;
 const PARTIAL_DIR: &str = "_copy_up.partial";
 /// Staging directory for a completed copy while its entries are moved into the volume.
 const COMPLETE_DIR: &str = "_copy_up";
+/// The path of the copied tree's root, relative to itself.
+const TREE_ROOT: &str = "";
 
 /// Error returned when populating a volume fails.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +60,7 @@ impl CopyError {
 
 impl From<OperationError> for CopyError {
     fn from(error: OperationError) -> Self {
-        Self::at(Path::new(""), error)
+        Self::at(Path::new(TREE_ROOT), error)
     }
 }
 
@@ -69,6 +71,7 @@ pub fn populate(root: &Root, target: &Path, volume: &Path) -> Result<(), CopyErr
     let source = root.resolve(target).and_then(|handle| handle.reopen(flags));
     let source = source.ok().map(OwnedFd::from);
 
+    // Only a volume that the engine manages has a parent in which the copy can be staged.
     let parent = match volume.parent() {
         Some(parent) if volume.ends_with(VOLUME_DATA_DIR) => parent,
         _ => return populate_directly(volume, source),
@@ -104,6 +107,8 @@ fn populate_directly(volume: &Path, source: Option<OwnedFd>) -> Result<(), CopyE
     }
 }
 
+/// Populates `data_dir` through staging directories in `parent`, which must be locked. The copy is
+/// made in [`PARTIAL_DIR`], renamed to [`COMPLETE_DIR`], and then moved entry by entry.
 fn populate_staged(
     parent: &Path,
     parent_fd: BorrowedFd<'_>,
@@ -118,7 +123,7 @@ fn populate_staged(
             return Ok(());
         }
         if list_dir(&from)?.is_empty() {
-            return copy_dir_metadata(data_dir, &stat_dir(&from)?, Path::new(""));
+            return copy_dir_metadata(data_dir, &stat_dir(&from)?, Path::new(TREE_ROOT));
         }
 
         let partial = parent.join(PARTIAL_DIR);
@@ -143,7 +148,7 @@ fn populate_staged(
             .with_context(|| failed_to("move", Path::new(&name)))?;
     }
 
-    copy_dir_metadata(data_dir, &stat, Path::new(""))?;
+    copy_dir_metadata(data_dir, &stat, Path::new(TREE_ROOT))?;
     Ok(remove_staging_dir(&complete)?)
 }
 
@@ -162,6 +167,15 @@ fn remove_staging_dir(path: &Path) -> Result<(), OperationError> {
     swarm_disk::remove_tree(path).with_context(|| failed_to("remove", path))
 }
 
+/// The kind of a copied entry.
+#[derive(Debug, PartialEq, Eq)]
+enum Entry {
+    /// A directory, whose entries and metadata have not been copied yet.
+    Directory,
+    /// Any other file, which needs no further work.
+    Leaf,
+}
+
 /// Recursive directory copy.
 struct TreeCopy {
     from: OwnedFd,
@@ -177,7 +191,9 @@ impl TreeCopy {
 
     /// Copies the tree, including the owner, mode and timestamps of its root.
     fn copy(&self) -> Result<(), CopyError> {
-        let mut dirs = vec![PathBuf::new()];
+        // Copy breadth-first. The list grows as directories are found, and `next` is the first one
+        // that has not been copied.
+        let mut dirs = vec![PathBuf::from(TREE_ROOT)];
         let mut next = 0;
         while let Some(path) = dirs.get(next).cloned() {
             dirs.extend(self.copy_dir(&path)?);
@@ -199,25 +215,25 @@ impl TreeCopy {
         let mut dirs = Vec::new();
         for name in list_dir(&from)? {
             let path = path.join(&name);
-            let is_dir = self
+            let entry = self
                 .link_or_copy(from.as_fd(), to.as_fd(), &path)
                 .map_err(|source| CopyError { source, file: path.clone() })?;
-            if is_dir {
+            if entry == Entry::Directory {
                 dirs.push(path);
             }
         }
         Ok(dirs)
     }
 
-    /// Copies one entry, or links it to an earlier copy. Returns whether it is a directory.
+    /// Copies one entry, or links it to an earlier copy.
     fn link_or_copy(
         &self,
         from: BorrowedFd<'_>,
         to: BorrowedFd<'_>,
         path: &Path,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Entry> {
         if self.try_hard_link(from, to, path)? {
-            return Ok(false);
+            return Ok(Entry::Leaf);
         }
         copy_entry(from, to, path.file_name().unwrap_or_default())
     }
@@ -233,7 +249,8 @@ impl TreeCopy {
     ) -> io::Result<bool> {
         let name = path.file_name().unwrap_or_default();
         let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-        if meta.st_mode & SFlag::S_IFMT.bits() != SFlag::S_IFREG.bits() || meta.st_nlink < 2 {
+        let is_regular_file = meta.st_mode & SFlag::S_IFMT.bits() == SFlag::S_IFREG.bits();
+        if !is_regular_file || meta.st_nlink < 2 {
             return Ok(false);
         }
 
@@ -277,21 +294,26 @@ fn list_dir(dir: &OwnedFd) -> Result<Vec<OsString>, OperationError> {
         .context("failed to list directory")
 }
 
-/// Copies an entry that must not exist at the destination. Returns `true` for directories, which
-/// are created empty and remain root-owned until populated.
-fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<bool> {
+/// Copies an entry that must not exist at the destination. Directories are created empty and remain
+/// root-owned until populated.
+fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Result<Entry> {
     let meta = fstatat(from, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
     let kind = SFlag::from_bits_truncate(meta.st_mode & SFlag::S_IFMT.bits());
     match kind {
         SFlag::S_IFDIR => {
             mkdirat(to, name, Mode::S_IRWXU)?;
-            return Ok(true);
+            return Ok(Entry::Directory);
         }
-        SFlag::S_IFREG => return copy_file(from, to, name, &meta).map(|()| false),
+        SFlag::S_IFREG => {
+            copy_file(from, to, name, &meta)?;
+            return Ok(Entry::Leaf);
+        }
         SFlag::S_IFLNK => symlinkat(readlinkat(from, name)?.as_os_str(), to, name)?,
         // Without cgroup device rules, an image could supply devices that the container is not
         // allowed to create.
-        SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::supports_device_limits() => return Ok(false),
+        SFlag::S_IFCHR | SFlag::S_IFBLK if !cgroup::supports_device_limits() => {
+            return Ok(Entry::Leaf);
+        }
         SFlag::S_IFIFO | SFlag::S_IFCHR | SFlag::S_IFBLK => {
             // Set the mode at creation, because a later chmod could follow a symlink that replaced
             // the node.
@@ -301,12 +323,12 @@ fn copy_entry(from: BorrowedFd<'_>, to: BorrowedFd<'_>, name: &OsStr) -> io::Res
             result?;
         }
         // Skip sockets, which are useless without their listener.
-        _ => return Ok(false),
+        _ => return Ok(Entry::Leaf),
     }
 
     let (uid, gid) = owner(&meta);
     fchownat(to, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
-    Ok(false)
+    Ok(Entry::Leaf)
 }
 
 fn copy_file(

@@ -1,6 +1,11 @@
 //! Lifecycle of a container's first process, from fork to exec.
 //!
-//! The process builds and enters the container filesystem, then waits for the start request.
+//! 1. The process enters the namespaces and creates the mounts.
+//! 2. If there are hooks, it notifies its parent, which runs the runtime hooks, and waits.
+//! 3. It enters the container's filesystem and notifies its parent that it is ready.
+//! 4. It waits until the shim writes to the start pipe.
+//! 5. It confines itself, unless it could do so during step 4, and executes the command.
+//!
 //! Failures are written to the status pipe.
 
 use std::fs::File;
@@ -26,6 +31,9 @@ use crate::runtime::{capabilities, failure, terminal};
 use crate::spec::IdKind;
 use crate::wire::Failure;
 use crate::{apparmor, profile};
+
+/// Exit code if the parent or the shim has exited, so that no failure can be reported.
+const EXIT_ABANDONED: i32 = 1;
 
 /// Configuration of the first process.
 pub struct FirstProcess<'a> {
@@ -60,7 +68,7 @@ impl FirstProcess<'_> {
 
         // The parent runs the runtime hooks between these two messages.
         if !self.plan.hooks.is_empty() && parent.notify().and_then(|()| parent.wait()).is_err() {
-            return 1;
+            return EXIT_ABANDONED;
         }
 
         let has_terminal = self.plan.terminal.is_some();
@@ -69,7 +77,7 @@ impl FirstProcess<'_> {
         // Resolve the command now, so that a missing one fails the creation instead of the start.
         self.or_exit(self.resolve_command(&env));
         if parent.notify().is_err() {
-            return 1;
+            return EXIT_ABANDONED;
         }
 
         // Loading the seccomp filter takes a millisecond, so it overlaps with the start request.
@@ -77,13 +85,15 @@ impl FirstProcess<'_> {
         // the wait.
         let can_confine_early =
             self.plan.hooks.is_empty() && !matches!(self.plan.seccomp, SeccompFilter::Custom(_));
-        let confined = can_confine_early.then(|| self.confine(&env));
+        let early_result = if can_confine_early { Some(self.confine(&env)) } else { None };
 
-        if (&self.start_pipe).read_exact(&mut [0]).is_err() {
-            return 1;
+        let mut start_request = [0];
+        if (&self.start_pipe).read_exact(&mut start_request).is_err() {
+            return EXIT_ABANDONED;
         }
 
-        let command = self.or_exit(confined.unwrap_or_else(|| self.confine(&env)));
+        // Even an early failure is reported only now, as the result of the start request.
+        let command = self.or_exit(early_result.unwrap_or_else(|| self.confine(&env)));
         exit_with_failure(self.status_pipe, &self.execute(command, parent))
     }
 
@@ -182,7 +192,7 @@ impl FirstProcess<'_> {
     fn confine(&self, env: &[String]) -> Result<Command, Failure> {
         process::set_environment(env);
         self.config.run_start_hooks(env)?;
-        let init = self.plan.init.then(Init::prepare).transpose()?;
+        let init = if self.plan.init { Some(Init::prepare()?) } else { None };
 
         let Some(entry) = &self.userns_entry else {
             let path = self.resolve_command(env)?;

@@ -26,6 +26,8 @@ const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
 /// Flag of clone3(2) that creates the child in a cgroup. The constant in `libc` has a type that is
 /// too small.
 const CLONE_INTO_CGROUP: u64 = 1 << 33;
+/// The byte of a notification. It cannot be confused with the start of an error message.
+const NOTIFICATION: u8 = 0;
 
 /// Error from forking the child or from waiting for the other process.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +53,7 @@ pub struct Channel(UnixStream);
 impl Channel {
     /// Lets the other process continue.
     pub fn notify(&self) -> Result<(), LaunchError> {
-        Ok((&self.0).write_all(&[0]).context("the container's process has exited")?)
+        Ok((&self.0).write_all(&[NOTIFICATION]).context("the container's process has exited")?)
     }
 
     /// Blocks until the other process calls [`Self::notify`].
@@ -70,6 +72,14 @@ impl AsRawFd for Channel {
 pub struct Child {
     pub pid: Pid,
     pub channel: Channel,
+}
+
+/// The way in which the child gets into its cgroup.
+enum Placement {
+    /// The kernel creates the child in this cgroup v2 directory.
+    CloneInto(File),
+    /// The child moves itself after the fork.
+    Migrate,
 }
 
 /// The result of a fork, in one of the two processes.
@@ -108,7 +118,7 @@ pub fn spawn(
 
     let forked = match fork_in_cgroup(plan, cgroup) {
         Some(forked) => forked,
-        None => fork(plan, cgroup, None)?,
+        None => fork(plan, cgroup, Placement::Migrate)?,
     };
     match forked {
         Forked::Child(channel) => exit(body(channel)),
@@ -126,19 +136,18 @@ fn fork_in_cgroup(plan: &Plan, cgroup: &Cgroup) -> Option<Forked> {
 
     // clone3 fails if the daemon's seccomp filter denies it, and some kernels kill the child if
     // `cgroup.kill` was ever written in either cgroup. The migration works in both cases.
-    fork(plan, cgroup, Some(directory)).ok()
+    fork(plan, cgroup, Placement::CloneInto(directory)).ok()
 }
 
-/// Forks a child that is created in the cgroup v2 `directory`, or otherwise moves itself into
-/// `cgroup`.
-fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked, LaunchError> {
+/// Forks a child. In both processes, it returns only once the child is in `cgroup`.
+fn fork(plan: &Plan, cgroup: &Cgroup, placement: Placement) -> Result<Forked, LaunchError> {
     let (parent_end, child_end) = UnixStream::pair().context("failed to create socket pair")?;
     let namespace = ChildPidNamespace::set(&plan.pid)?;
 
-    let forked = match &directory {
-        Some(directory) => clone_into(directory),
+    let forked = match &placement {
+        Placement::CloneInto(directory) => clone_into(directory),
         // SAFETY: this process has one thread, so the child may use the heap.
-        None => unsafe { nix::unistd::fork() },
+        Placement::Migrate => unsafe { nix::unistd::fork() },
     };
 
     let pid = match forked {
@@ -146,7 +155,7 @@ fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked,
         Ok(ForkResult::Child) => {
             drop((parent_end, namespace));
             let channel = Channel(child_end);
-            if directory.is_none()
+            if matches!(placement, Placement::Migrate)
                 && let Err(error) = cgroup.enter()
             {
                 let _ = write!(&channel.0, "failed to join cgroup: {error}");
@@ -162,6 +171,7 @@ fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked,
             return Err(OperationError::new("fork", error).into());
         }
     };
+    // Close this copy, so that reading fails instead of blocking if the child exits.
     drop(child_end);
 
     let joined =
@@ -177,7 +187,7 @@ fn fork(plan: &Plan, cgroup: &Cgroup, directory: Option<File>) -> Result<Forked,
 fn wait_until_joined(mut stream: &UnixStream) -> Result<(), LaunchError> {
     let mut message = vec![0];
     stream.read_exact(&mut message).map_err(|_| LaunchError::Exited)?;
-    if message == [0] {
+    if message == [NOTIFICATION] {
         return Ok(());
     }
 

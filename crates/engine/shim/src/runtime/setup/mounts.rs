@@ -92,7 +92,7 @@ impl<'a> Filesystem<'a> {
             Ok(fd) if paths::is_directory(&fd) => {}
             Ok(_) => return Err(MountError::WorkdirNotDirectory(workdir.clone())),
             Err(_) => {
-                paths::create(&self.root, &path, true)
+                paths::create(&self.root, &path, paths::FileKind::Directory)
                     .with_context(|| format!("cannot create working directory {workdir}"))?;
             }
         }
@@ -104,7 +104,8 @@ impl<'a> Filesystem<'a> {
     /// Applies the masked and read-only paths, pivots into the filesystem, and detaches the host's
     /// root.
     pub fn enter(self) -> Result<(), MountError> {
-        if !self.plan.system_paths {
+        let is_unconfined = self.plan.system_paths;
+        if !is_unconfined {
             system::restrict_cgroups(self.cgroup_tmpfs.as_ref())?;
         }
         system::restrict_paths(self.plan, &self.root)?;

@@ -57,6 +57,7 @@ pub fn mount(
     copy_root_metadata(plan, &upper);
 
     let (mut parent, lowerdir_option) = lower_dirs(&plan.layers);
+    // The layer paths are relative to `parent`, so they also work in an ID-mapped mount of it.
     if let Some(userns) = userns {
         parent = Some(map_layers(parent.as_deref(), run_dir, userns)?);
     }
@@ -118,20 +119,27 @@ fn mount_overlay(parent: Option<&Path>, target: &Path, options: &str) -> std::io
 /// Returns the layers' common parent and the `lowerdir` value, topmost layer first. Paths are
 /// relative to the parent, if any, because the length of the mount options is limited.
 fn lower_dirs(layers: &[PathBuf]) -> (Option<PathBuf>, String) {
-    let ancestor = layers[0].ancestors().skip(1).find(|dir| {
-        !dir.as_os_str().is_empty() && layers.iter().all(|layer| layer.starts_with(dir))
-    });
-    let parent = ancestor.filter(|dir| *dir != Path::new("/"));
+    let parent = common_parent(layers);
 
-    let names: Vec<String> = layers
-        .iter()
-        .rev()
-        .filter_map(|layer| {
-            let relative = parent.and_then(|parent| layer.strip_prefix(parent).ok());
-            escape_path(relative.unwrap_or(layer)).ok()
-        })
-        .collect();
+    let mut names = Vec::new();
+    for layer in layers.iter().rev() {
+        let relative = parent.and_then(|parent| layer.strip_prefix(parent).ok());
+        if let Ok(name) = escape_path(relative.unwrap_or(layer)) {
+            names.push(name);
+        }
+    }
     (parent.map(Path::to_owned), names.join(":"))
+}
+
+/// Returns the deepest directory other than `/` that contains all layers, of which there must be at
+/// least one.
+fn common_parent(layers: &[PathBuf]) -> Option<&Path> {
+    let mut ancestors = layers[0].parent()?.ancestors();
+    let parent = ancestors.find(|dir| layers.iter().all(|layer| layer.starts_with(dir)))?;
+    if parent.as_os_str().is_empty() || parent == Path::new("/") {
+        return None;
+    }
+    Some(parent)
 }
 
 /// Escapes characters that are special in overlayfs mount options.
@@ -161,7 +169,7 @@ fn map_layers(
             let userns_fd = userns.idmap_fd(parent);
             let mapped =
                 Attributes { private: true, user_namespace: userns_fd, ..Attributes::default() };
-            DetachedMount::open(parent, false, mapped)?.attach(fs::File::open(&target)?.as_fd())
+            DetachedMount::open_single(parent, mapped)?.attach(fs::File::open(&target)?.as_fd())
         })
         .with_context(|| format!("failed to create ID-mapped mount of {}", parent.display()))?;
     Ok(target)
@@ -179,7 +187,7 @@ fn copy_root_metadata(plan: &Plan, upper: &Path) {
 /// is `nodev`.
 fn bind_upper_dir(source: &Path, target: &Path) -> Result<(), OperationError> {
     let flags = libc::MOUNT_ATTR_NODEV;
-    DetachedMount::open(source, false, Attributes { flags, private: true, ..Attributes::default() })
+    DetachedMount::open_single(source, Attributes { flags, private: true, ..Attributes::default() })
         .and_then(|tree| tree.attach(fs::File::open(target)?.as_fd()))
         .with_context(|| format!("failed to bind-mount {}", source.display()))
 }

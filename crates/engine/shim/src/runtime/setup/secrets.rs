@@ -74,29 +74,32 @@ pub fn mount(
     mut input: impl BufRead,
 ) -> Result<Vec<SecretFile>, SecretError> {
     let dir = run_dir.join(DIR);
-    let has_env = !env.0.is_empty();
-    if has_env {
+    let mut is_mounted = false;
+    if !env.0.is_empty() {
         mount_tmpfs(&dir)?;
+        is_mounted = true;
         write_env(&dir.join(ENV_FILE), env).context("failed to store secret variables")?;
     }
 
     let mut files = Vec::new();
     while let Some(mut header) = read_header(&mut input)? {
         (header.uid, header.gid) = plan.to_host_owner(header.uid, header.gid);
-        if files.is_empty() && !has_env {
+        if !is_mounted {
             mount_tmpfs(&dir)?;
+            is_mounted = true;
         }
 
         let mut data = Zeroizing::new(vec![0; header.len]);
         input.read_exact(&mut data).context("failed to read secrets")?;
 
+        // Files are named by their position, because targets may have the same file name.
         let path = dir.join(files.len().to_string());
         write(&path, &header, &data)
             .with_context(|| format!("failed to write file for {}", header.target.display()))?;
         files.push(SecretFile { target: header.target, source: path });
     }
 
-    if has_env || !files.is_empty() {
+    if is_mounted {
         remount_read_only(&dir)?;
     }
     Ok(files)

@@ -85,7 +85,7 @@ fn is_host_namespace(kind: &str, sharing: &Sharing) -> io::Result<bool> {
         Sharing::Other(path) => {
             let joined = fs::metadata(path)?;
             let host = fs::metadata(Path::new("/proc/self/ns").join(kind))?;
-            Ok((joined.dev(), joined.ino()) == (host.dev(), host.ino()))
+            Ok(joined.dev() == host.dev() && joined.ino() == host.ino())
         }
     }
 }

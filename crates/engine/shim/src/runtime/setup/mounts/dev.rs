@@ -12,8 +12,10 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Uid, chmodat, chownat, ma
 use rustix::io::Errno;
 use rustix::mount::{OpenTreeFlags, open_tree};
 
-use super::paths;
-use super::system::{NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path, mount_named};
+use super::paths::{self, FileKind};
+use super::system::{
+    Access, NO_OPTIONS, NOSUID_NODEV_NOEXEC, bind_at_path, bind_on_fd, mount_at_path, mount_named,
+};
 use crate::error::{Context, OperationError};
 use crate::open_tree::{Attributes, DetachedMount};
 use crate::plan::{Devices, Plan, ShmSource};
@@ -52,23 +54,32 @@ pub fn create(plan: &Plan, root: &Root) -> Result<(), OperationError> {
     create_nodes(plan, root)?;
     create_symlinks(root).context("failed to create symlinks in /dev")?;
     if plan.terminal.is_some() && root.resolve_nofollow(CONSOLE).is_err() {
-        paths::create(root, Path::new(CONSOLE), false)
+        paths::create(root, Path::new(CONSOLE), FileKind::File)
             .with_context(|| format!("failed to create {CONSOLE}"))?;
     }
 
     let tty_group = plan.to_host_id(IdKind::Group, TTY_GROUP);
     let options = format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_group}");
     mount_at_path(root, "/dev/pts", "devpts", MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC, &options)?;
-    mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, "")?;
+    mount_at_path(root, "/dev/mqueue", "mqueue", NOSUID_NODEV_NOEXEC, NO_OPTIONS)?;
+
+    mount_shm(plan, root)
+}
+
+fn mount_shm(plan: &Plan, root: &Root) -> Result<(), OperationError> {
+    let shm = Path::new(SHM);
+    // A container in the host's IPC namespace also uses the host's shared memory.
+    if plan.ipc == Sharing::Host {
+        return bind_at_path(root, shm, shm, Access::ReadWrite);
+    }
 
     match &plan.shm {
-        _ if plan.ipc == Sharing::Host => bind_at_path(root, Path::new(SHM), Path::new(SHM), false),
-        ShmSource::Bind(source) => bind_at_path(root, source, Path::new(SHM), false),
+        ShmSource::Bind(source) => bind_at_path(root, source, shm, Access::ReadWrite),
         ShmSource::None => Ok(()),
         ShmSource::Tmpfs => {
             let options = format!("mode=1777,size={}", plan.shm_size);
             // Docker names the source `shm`, which scripts look for in the mount table.
-            paths::open_or_create_dir(root, Path::new(SHM))
+            paths::open_or_create_dir(root, shm)
                 .and_then(|dir| mount_named("shm", &dir, "tmpfs", NOSUID_NODEV_NOEXEC, &options))
                 .with_context(|| format!("cannot mount tmpfs on {SHM}"))
         }
@@ -80,6 +91,7 @@ pub fn bind_console() -> io::Result<()> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let console = rustix::fs::open(CONSOLE, flags, Mode::empty())?;
 
+    // With an empty path, `open_tree` clones the file that the descriptor itself refers to.
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH;
@@ -104,6 +116,7 @@ fn create_nodes(plan: &Plan, root: &Root) -> Result<(), OperationError> {
         }
     }
 
+    // The default devices belong to the container's root user.
     let (uid, gid) = plan.to_host_owner(0, 0);
     for (path, major, minor) in DEFAULT_DEVICES {
         let node = DeviceNode { kind: 'c', major, minor, mode: 0o666, uid, gid };
@@ -128,8 +141,8 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
         // A daemon that runs in a user namespace cannot create device nodes, but can bind-mount
         // existing ones.
         Err(Errno::PERM) => {
-            let file = paths::create(root, &target, false).map_err(io::Error::other)?;
-            return bind_on_fd(&file, source, false, 0);
+            let file = paths::create(root, &target, FileKind::File).map_err(io::Error::other)?;
+            return bind_on_fd(&file, source, Access::ReadWrite.attribute());
         }
         Err(error) => return Err(error.into()),
     }
@@ -142,8 +155,12 @@ fn create_node(root: &Root, source: &Path, target: &Path, node: &DeviceNode) -> 
 
 fn create_symlinks(root: &Root) -> io::Result<()> {
     let directory = paths::open_or_create_dir(root, Path::new("/dev"))?;
-    let core = paths::open_no_symlinks(root, Path::new(KCORE))?.map(|_| ("core", KCORE));
-    for (name, target) in SYMLINKS.into_iter().chain(core) {
+    let mut symlinks = SYMLINKS.to_vec();
+    if paths::open_no_symlinks(root, Path::new(KCORE))?.is_some() {
+        symlinks.push(("core", KCORE));
+    }
+
+    for (name, target) in symlinks {
         match rustix::fs::symlinkat(target, &directory, name) {
             // A requested device has this name.
             Err(Errno::EXIST) => {}

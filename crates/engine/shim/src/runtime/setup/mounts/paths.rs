@@ -1,4 +1,15 @@
 //! Path resolution beneath a container's root, and validation of mount targets.
+//!
+//! All paths are those that the container sees, and no lookup can leave its root. The functions
+//! differ in how they treat a symlink:
+//!
+//! - [`open_no_symlinks`] and [`open_or_create_dir`] never return the target of one. They are for
+//!   fixed paths such as `/dev`, which an image must not redirect.
+//! - [`open_following_symlinks`], [`create`] and [`resolve_path`] follow it within the root. They
+//!   are for paths that the user chose.
+//!
+//! Following symlinks safely with `pathrs` takes many system calls, so the second group first tries
+//! a single `openat2`, which suffices if the path has no symlink.
 
 use std::fs;
 use std::io;
@@ -37,6 +48,32 @@ const OVERRIDABLE_PROC_FILES: &[&str] = &[
 /// Maximum number of symlinks in a path, as in the kernel.
 const MAX_SYMLINKS: usize = 40;
 
+const DIRECTORY_MODE: u32 = 0o755;
+const FILE_MODE: u32 = 0o644;
+
+/// The kind of a mount point. A directory can be mounted only on a directory, and any other file
+/// only on a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    Directory,
+    File,
+}
+
+impl FileKind {
+    /// Returns the kind of an open file.
+    pub fn of(file: &impl AsFd) -> Self {
+        if is_directory(file) { Self::Directory } else { Self::File }
+    }
+
+    /// Returns the name for error messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Directory => "directory",
+            Self::File => "file",
+        }
+    }
+}
+
 /// Error from [`create`].
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe(.0))]
@@ -58,9 +95,11 @@ pub fn check_target(path: &Path) -> Result<(), MountError> {
 }
 
 fn is_overridable_proc_file(path: &Path) -> bool {
-    // /proc/net is a symlink into the directory of the calling process.
-    let network = format!("/proc/{}/net/dev", std::process::id());
-    OVERRIDABLE_PROC_FILES.iter().chain([&network.as_str()]).any(|file| path == Path::new(file))
+    // `/proc/net/dev` may be replaced too. `/proc/net` is a symlink into the directory of the
+    // calling process, so this is its resolved path.
+    let network_statistics = format!("/proc/{}/net/dev", std::process::id());
+    path == Path::new(&network_statistics)
+        || OVERRIDABLE_PROC_FILES.iter().any(|file| path == Path::new(file))
 }
 
 /// Rejects an image in which `/dev`, `/proc` or `/sys` is not a directory.
@@ -80,7 +119,7 @@ pub fn is_directory(file: &impl AsFd) -> bool {
 
 /// Opens `path` with `O_PATH`. Returns `None` if it is missing or contains a symlink.
 pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>> {
-    match open_literal(root, path) {
+    match openat_no_symlinks(root, path) {
         Ok(fd) => Ok(Some(fd)),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
         Err(error) => Err(error.into()),
@@ -88,88 +127,109 @@ pub fn open_no_symlinks(root: &Root, path: &Path) -> io::Result<Option<OwnedFd>>
 }
 
 /// Opens `path` beneath `dir` with `O_PATH`. Fails with `ELOOP` at the first symlink.
-fn open_literal(dir: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
+fn openat_no_symlinks(dir: impl AsFd, path: &Path) -> Result<OwnedFd, Errno> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
     openat2(dir, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
 }
 
-/// Opens `path` with `O_PATH`, and follows symlinks within the container.
-pub fn open(root: &Root, path: &Path) -> Option<OwnedFd> {
-    match open_literal(root, path) {
+/// Opens `path` with `O_PATH`, and follows symlinks within the container. Returns `None` if it
+/// cannot be opened.
+pub fn open_following_symlinks(root: &Root, path: &Path) -> Option<OwnedFd> {
+    match openat_no_symlinks(root, path) {
         Ok(fd) => Some(fd),
+        // A component before the first symlink is missing, so following symlinks would not help.
         Err(Errno::NOENT) => None,
         Err(_) => root.resolve(path).ok().map(OwnedFd::from),
     }
 }
 
-/// Like [`open_no_symlinks`], but creates a missing directory.
+/// Like [`open_no_symlinks`], but creates a missing directory, and fails for a symlink.
 pub fn open_or_create_dir(root: &Root, path: &Path) -> io::Result<OwnedFd> {
     if let Some(fd) = open_no_symlinks(root, path)? {
         return Ok(fd);
     }
-    create(root, path, true).map_err(io::Error::other)?;
+
+    // `create` follows symlinks, so discard its descriptor and open the path again without them.
+    create(root, path, FileKind::Directory).map_err(io::Error::other)?;
     open_no_symlinks(root, path)?.ok_or_else(|| io::Error::other("the path contains a symlink"))
 }
 
 /// Creates a directory or an empty file, and its parents. Returns an `O_PATH` file descriptor for
 /// it.
-pub fn create(root: &Root, path: &Path, is_directory: bool) -> Result<OwnedFd, CreateError> {
-    if let Some(fd) = create_in_parent(root, path, is_directory) {
+pub fn create(root: &Root, path: &Path, kind: FileKind) -> Result<OwnedFd, CreateError> {
+    if let Some(fd) = create_in_parent(root, path, kind) {
         return Ok(fd);
     }
 
-    let directory_mode = fs::Permissions::from_mode(0o755);
-    if is_directory {
+    // A parent is missing or a symlink. For any other failure, the calls below report the error.
+    let directory_mode = fs::Permissions::from_mode(DIRECTORY_MODE);
+    if kind == FileKind::Directory {
         return Ok(root.mkdir_all(path, &directory_mode)?.into());
     }
 
     let flags =
         OpenFlags::O_CREAT | OpenFlags::O_EXCL | OpenFlags::O_NOFOLLOW | OpenFlags::O_CLOEXEC;
     root.mkdir_all(path.parent().unwrap_or(Path::new("/")), &directory_mode)?;
-    root.create_file(path, flags, &fs::Permissions::from_mode(0o644))?;
+    root.create_file(path, flags, &fs::Permissions::from_mode(FILE_MODE))?;
     Ok(root.resolve(path)?.into())
 }
 
 /// The common case of [`create`], in which the parent exists and its path contains no symlinks. It
 /// takes 4 system calls, whereas pathrs takes about 60 to reopen a directory through procfs.
-fn create_in_parent(root: &Root, path: &Path, is_directory: bool) -> Option<OwnedFd> {
-    let parent = open_literal(root, path.parent()?).ok()?;
+fn create_in_parent(root: &Root, path: &Path, kind: FileKind) -> Option<OwnedFd> {
+    let parent = openat_no_symlinks(root, path.parent()?).ok()?;
     let name = Path::new(path.file_name()?);
 
     // Neither call follows a symlink at `name`.
-    let created = if is_directory {
-        mkdirat(&parent, name, Mode::from_raw_mode(0o755))
-    } else {
-        mknodat(&parent, name, FileType::RegularFile, Mode::from_raw_mode(0o644), 0)
-    };
-    created.and_then(|()| open_literal(&parent, name)).ok()
+    match kind {
+        FileKind::Directory => mkdirat(&parent, name, Mode::from_raw_mode(DIRECTORY_MODE)).ok()?,
+        FileKind::File => {
+            let mode = Mode::from_raw_mode(FILE_MODE);
+            let no_device = 0;
+            mknodat(&parent, name, FileType::RegularFile, mode, no_device).ok()?;
+        }
+    }
+    openat_no_symlinks(&parent, name).ok()
 }
 
-/// Resolves the symlinks in a path within the container. Dangling symlinks are followed too,
-/// because many images have one at `/etc/resolv.conf`. Missing trailing components are kept. Magic
-/// links in `/proc` are not followed.
+/// Resolves the symlinks in a path within the container. Missing trailing components are kept.
+/// Magic links in `/proc` are not followed.
+///
+/// Dangling symlinks are followed too. For example, many images link `/etc/resolv.conf` to a file
+/// that does not exist, and the result is then the path of that file.
 pub fn resolve_path(root: &Root, path: &Path) -> Result<PathBuf, MountError> {
     // In the common case, the existing part of the path contains no symlink.
     let mut path = clean_path(path);
-    if matches!(open_literal(root, &path), Ok(_) | Err(Errno::NOENT)) {
+    if matches!(openat_no_symlinks(root, &path), Ok(_) | Err(Errno::NOENT)) {
         return Ok(path);
     }
 
+    // Each round resolves as much of the path as exists, and then one dangling symlink.
     for _ in 0..MAX_SYMLINKS {
         let (existing, missing) = split_existing(root, &path)?;
-
-        // The first missing component may be a dangling symlink.
-        let mut names = missing.components();
-        if !existing.starts_with("/proc")
-            && let Some(name) = names.next()
-            && let Ok(link) = root.readlink(existing.join(name))
-        {
-            path = clean_path(existing.join(link).join(names.as_path()));
-        } else {
-            return Ok(existing.components().chain(missing.components()).collect());
+        match follow_dangling_symlink(root, &existing, &missing) {
+            Some(redirected) => path = redirected,
+            // Unlike `join`, this adds no trailing slash if `missing` is empty.
+            None => return Ok(existing.components().chain(missing.components()).collect()),
         }
     }
     Ok(path)
+}
+
+/// If the first component of `missing` is a symlink in the directory `existing`, returns the whole
+/// path with that component replaced by the symlink's target.
+fn follow_dangling_symlink(root: &Root, existing: &Path, missing: &Path) -> Option<PathBuf> {
+    // A symlink in `/proc` that could not be resolved may be a magic link, such as `/proc/1/root`.
+    if existing.starts_with("/proc") {
+        return None;
+    }
+
+    let mut components = missing.components();
+    let name = components.next()?;
+    let rest = components.as_path();
+
+    let target = root.readlink(existing.join(name)).ok()?;
+    Some(clean_path(existing.join(target).join(rest)))
 }
 
 /// Splits a path into its existing prefix, with symlinks resolved, and the remainder.
@@ -185,6 +245,7 @@ fn split_existing(root: &Root, path: &Path) -> Result<(PathBuf, PathBuf), MountE
 
 /// Returns the path of an open file within the container.
 pub fn container_path(root: &Root, fd: &impl AsFd) -> Result<PathBuf, MountError> {
+    // procfs reports both paths as this process sees them, from outside of the container's root.
     let root_path =
         fs::read_link(descriptor_path(root)).context("failed to resolve container path")?;
     let path = fs::read_link(descriptor_path(fd)).context("failed to resolve container path")?;
@@ -246,14 +307,16 @@ mod tests {
         symlink(outside.path(), dir.path().join("parent")).unwrap();
         symlink(outside.path().join("file"), dir.path().join("dangling")).unwrap();
         let root = Root::open(dir.path()).unwrap();
-        for (path, is_dir) in [("/a", true), ("/a/file", false), ("/b/c/file", false)] {
-            let fd = create(&root, Path::new(path), is_dir).unwrap();
-            assert_eq!(is_directory(&fd), is_dir, "{path}");
+        let directory = FileKind::Directory;
+        let file = FileKind::File;
+        for (path, kind) in [("/a", directory), ("/a/file", file), ("/b/c/file", file)] {
+            let fd = create(&root, Path::new(path), kind).unwrap();
+            assert_eq!(is_directory(&fd), kind == directory, "{path}");
             assert_eq!(container_path(&root, &fd).unwrap(), Path::new(path));
         }
-        for (path, is_dir) in [("/parent/new", true), ("/parent/new", false), ("/dangling", false)]
+        for (path, kind) in [("/parent/new", directory), ("/parent/new", file), ("/dangling", file)]
         {
-            assert!(create(&root, Path::new(path), is_dir).is_err(), "{path}");
+            assert!(create(&root, Path::new(path), kind).is_err(), "{path}");
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use pathrs::Root;
 
+use super::paths::FileKind;
 use super::system::{self, ATTR_NOSUID_NODEV_NOEXEC};
 use super::tmpfs::Tmpfs;
 use super::{MountError, paths, subpath};
@@ -55,7 +56,7 @@ enum Source {
     /// A bind mount in the same peer group as the host's mount.
     SharedBind {
         root: OwnedFd,
-        is_directory: bool,
+        kind: FileKind,
         attributes: Attributes,
     },
     /// A bind mount of an open file or directory.
@@ -185,10 +186,14 @@ impl Mount {
             } => {
                 let description = describe_source(source)?;
 
+                // A read-only mount covers the whole tree, unless its submounts stay writable.
                 let top_read_only = *read_only && options.writable_submounts;
-                let is_tree_read_only = *read_only && !top_read_only;
+                let mut flags = *flags;
+                if *read_only && !options.writable_submounts {
+                    flags |= libc::MOUNT_ATTR_RDONLY;
+                }
                 let attributes = Attributes {
-                    flags: flags | if is_tree_read_only { libc::MOUNT_ATTR_RDONLY } else { 0 },
+                    flags,
                     top_read_only,
                     private: matches!(propagation, Propagation::Rprivate | Propagation::Private),
                     user_namespace: userns.and_then(|userns| userns.idmap_fd(source)),
@@ -201,7 +206,7 @@ impl Mount {
                     subpath::verify(root, source, &options.subpath)?;
                     Source::SharedBind {
                         root: root.try_clone().map_err(MountError::Duplicate)?,
-                        is_directory: paths::is_directory(root),
+                        kind: FileKind::of(root),
                         attributes,
                     }
                 } else if options.subpath.as_os_str().is_empty() {
@@ -262,14 +267,15 @@ impl Mount {
 
     /// Rejects a file on a directory, and a directory on a file.
     fn check_type(&self, mount_point: &OwnedFd) -> Result<(), MountError> {
-        let target_kind = match (self.source.is_directory(), paths::is_directory(mount_point)) {
-            (Some(false), true) => "directory",
-            (Some(true), false) => "file",
-            _ => return Ok(()),
-        };
+        let Some(source_kind) = self.source.kind() else { return Ok(()) };
+        let target_kind = FileKind::of(mount_point);
+        if source_kind == target_kind {
+            return Ok(());
+        }
+
         Err(MountError::TypeMismatch {
             description: self.description.clone(),
-            target_kind,
+            target_kind: target_kind.name(),
             target: self.target.clone(),
         })
     }
@@ -293,11 +299,13 @@ impl Mount {
         let target = paths::resolve_path(root, target)?;
         self.check(&target, shared)?;
 
-        let mount_point = match (paths::open(root, &target), self.source.is_directory()) {
-            (Some(mount_point), _) => mount_point,
-            (None, None) => return Ok(None),
-            (None, Some(is_directory)) => paths::create(root, &target, is_directory)
-                .context("cannot create the mount point")?,
+        let mount_point = match paths::open_following_symlinks(root, &target) {
+            Some(mount_point) => mount_point,
+            None => {
+                // Only a mask has no kind, and there is nothing for it to hide.
+                let Some(kind) = self.source.kind() else { return Ok(None) };
+                paths::create(root, &target, kind).context("cannot create the mount point")?
+            }
         };
 
         // Another container may have changed a shared volume since the first check.
@@ -328,8 +336,9 @@ impl Mount {
 fn binds_host_devices(mount: &PlanMount) -> bool {
     let PlanMount::Bind { source, target, .. } = mount else { return false };
     let dev = Path::new("/dev");
-    [source, target].iter().all(|path| path.as_path() == dev)
-        || [source, target].iter().all(|path| path.parent() == Some(dev))
+    let binds_directory = source == dev && target == dev;
+    let binds_entry = source.parent() == Some(dev) && target.parent() == Some(dev);
+    binds_directory || binds_entry
 }
 
 /// Describes the source of a bind mount for error messages. Fails if the source does not exist.
@@ -337,7 +346,8 @@ fn describe_source(source: &Path) -> Result<String, MountError> {
     let metadata =
         fs::metadata(source).map_err(|_| MountError::MissingSource(source.to_owned()))?;
 
-    if source.ends_with("_data")
+    // The content of a volume is at `NAME/_data`.
+    if source.ends_with(crate::plan::VOLUME_DATA_DIR)
         && let Some(volume) = source.parent().and_then(Path::file_name)
     {
         return Ok(format!("volume {}", volume.display()));
@@ -347,13 +357,14 @@ fn describe_source(source: &Path) -> Result<String, MountError> {
 }
 
 impl Source {
-    /// Returns whether the mount point must be a directory, or `None` if it can be any file.
-    fn is_directory(&self) -> Option<bool> {
+    /// Returns the kind of mount point that this source needs, or `None` if it fits on any.
+    fn kind(&self) -> Option<FileKind> {
         match self {
-            Self::Bind { path, .. } => Some(path.is_dir()),
-            Self::SharedBind { is_directory, .. } => Some(*is_directory),
-            Self::Subpath { file, .. } => Some(paths::is_directory(file)),
-            Self::Tmpfs(_) => Some(true),
+            Self::Bind { path, .. } if path.is_dir() => Some(FileKind::Directory),
+            Self::Bind { .. } => Some(FileKind::File),
+            Self::SharedBind { kind, .. } => Some(*kind),
+            Self::Subpath { file, .. } => Some(FileKind::of(file)),
+            Self::Tmpfs(_) => Some(FileKind::Directory),
             Self::Mask => None,
         }
     }

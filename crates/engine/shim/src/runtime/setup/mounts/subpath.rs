@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags, ResolveFlags, fstat, openat2};
 use rustix::io::Errno;
 
-/// A lookup with `..` fails if any rename or mount on the host happens concurrently.
+/// Number of attempts to open a subpath. A lookup with `..` fails with `EAGAIN` if any rename or
+/// mount on the host happens concurrently.
 const MAX_ATTEMPTS: usize = 64;
 
 /// Error from resolving a subpath. The messages are Docker's, whose CLI derives its exit code from
@@ -30,6 +31,7 @@ fn describe(error: &Errno) -> String {
 /// Opens `subpath` beneath `base` with `O_PATH`.
 pub fn open(base: &Path, subpath: &Path) -> Result<OwnedFd, SubpathError> {
     open_beneath(base, subpath).map_err(|error| match error {
+        // With `RESOLVE_BENEATH`, this error means that the path leaves the base directory.
         Errno::XDEV => SubpathError::Escapes { base: base.to_owned(), subpath: subpath.to_owned() },
         source => SubpathError::Inaccessible { path: base.join(subpath), source },
     })

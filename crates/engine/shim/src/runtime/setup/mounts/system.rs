@@ -28,6 +28,26 @@ pub const NOSUID_NODEV_NOEXEC: MsFlags =
 pub const ATTR_NOSUID_NODEV_NOEXEC: u64 =
     libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV | libc::MOUNT_ATTR_NOEXEC;
 
+/// The options of a filesystem that takes none.
+pub const NO_OPTIONS: &str = "";
+
+/// The access that a container has to a mount.
+#[derive(Clone, Copy)]
+pub enum Access {
+    ReadOnly,
+    ReadWrite,
+}
+
+impl Access {
+    /// Returns the flag for mount_setattr(2).
+    pub fn attribute(self) -> u64 {
+        match self {
+            Self::ReadOnly => libc::MOUNT_ATTR_RDONLY,
+            Self::ReadWrite => 0,
+        }
+    }
+}
+
 /// Mounts a new filesystem of type `kind` on an open directory.
 pub fn mount_on_fd(
     target: &impl AsFd,
@@ -46,7 +66,7 @@ pub fn mount_named(
     flags: MsFlags,
     options: &str,
 ) -> io::Result<()> {
-    let options = Some(options).filter(|options| !options.is_empty());
+    let options = if options.is_empty() { None } else { Some(options) };
     Ok(mount(Some(source), &descriptor_path(target), Some(kind), flags, options)?)
 }
 
@@ -70,43 +90,41 @@ pub fn bind_at_path(
     root: &Root,
     source: &Path,
     target: &Path,
-    read_only: bool,
+    access: Access,
 ) -> Result<(), OperationError> {
-    let flags = ATTR_NOSUID_NODEV_NOEXEC | if read_only { libc::MOUNT_ATTR_RDONLY } else { 0 };
+    let flags = ATTR_NOSUID_NODEV_NOEXEC | access.attribute();
     paths::open_or_create_dir(root, target)
-        .and_then(|directory| bind_on_fd(&directory, source, false, flags))
+        .and_then(|directory| bind_on_fd(&directory, source, flags))
         .with_context(|| format!("cannot mount {} on {}", source.display(), target.display()))
 }
 
-/// Creates a private bind mount with the `MOUNT_ATTR_*` `flags` on an open file or directory.
-pub fn bind_on_fd(
-    target: &impl AsFd,
-    source: &Path,
-    recursive: bool,
-    flags: u64,
-) -> io::Result<()> {
+/// Creates a private bind mount with the `MOUNT_ATTR_*` `flags` on an open file or directory. It
+/// does not include submounts.
+pub fn bind_on_fd(target: &impl AsFd, source: &Path, flags: u64) -> io::Result<()> {
     let attributes = Attributes { flags, private: true, ..Attributes::default() };
-    DetachedMount::open(source, recursive, attributes)?.attach(target.as_fd())
+    DetachedMount::open_single(source, attributes)?.attach(target.as_fd())
 }
 
 pub fn mount_proc(root: &Root) -> Result<(), OperationError> {
-    mount_at_path(root, "/proc", "proc", NOSUID_NODEV_NOEXEC, "")
+    mount_at_path(root, "/proc", "proc", NOSUID_NODEV_NOEXEC, NO_OPTIONS)
 }
 
 /// Mounts sysfs and the container's cgroups, where many runtimes read their limits. On cgroup v1,
 /// returns the tmpfs that holds the hierarchies.
 pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationError> {
-    mount_at_path(root, "/sys", "sysfs", system_flags(!plan.system_paths), "")?;
+    let is_unconfined = plan.system_paths;
+    let sysfs_access = if is_unconfined { Access::ReadWrite } else { Access::ReadOnly };
+    mount_at_path(root, "/sys", "sysfs", system_flags(sysfs_access), NO_OPTIONS)?;
 
-    let read_only = !plan.system_paths && !plan.writable_cgroups;
+    let access = if plan.writable_cgroups { Access::ReadWrite } else { sysfs_access };
     let cgroups = Path::new(CGROUP_ROOT);
     if cgroup::is_unified() {
         if plan.cgroup_namespace == Sharing::Host {
             // A new mount in the host's cgroup namespace would reset the host's mount options, such
             // as nsdelegate.
-            bind_at_path(root, cgroups, cgroups, read_only)?;
+            bind_at_path(root, cgroups, cgroups, access)?;
         } else {
-            mount_at_path(root, CGROUP_ROOT, "cgroup2", system_flags(read_only), "")?;
+            mount_at_path(root, CGROUP_ROOT, "cgroup2", system_flags(access), NO_OPTIONS)?;
         }
         return Ok(None);
     }
@@ -114,17 +132,22 @@ pub fn mount_sys(plan: &Plan, root: &Root) -> Result<Option<OwnedFd>, OperationE
     mount_at_path(root, CGROUP_ROOT, "tmpfs", NOSUID_NODEV_NOEXEC, "mode=755")?;
     // A nested container engine requires all hierarchies. Symlinks such as `cpu` -> `cpu,cpuacct`
     // become separate mounts.
-    for entry in std::fs::read_dir(cgroups).into_iter().flatten().flatten() {
-        let source = entry.path().join(plan.cgroup.trim_start_matches('/'));
-        if source.is_dir() {
-            bind_at_path(root, &source, &entry.path(), read_only)?;
+    if let Ok(hierarchies) = std::fs::read_dir(cgroups) {
+        for hierarchy in hierarchies.flatten() {
+            let source = hierarchy.path().join(plan.cgroup.trim_start_matches('/'));
+            if source.is_dir() {
+                bind_at_path(root, &source, &hierarchy.path(), access)?;
+            }
         }
     }
     paths::open_no_symlinks(root, cgroups).with_context(|| format!("failed to open {CGROUP_ROOT}"))
 }
 
-fn system_flags(read_only: bool) -> MsFlags {
-    if read_only { NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY } else { NOSUID_NODEV_NOEXEC }
+fn system_flags(access: Access) -> MsFlags {
+    match access {
+        Access::ReadOnly => NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY,
+        Access::ReadWrite => NOSUID_NODEV_NOEXEC,
+    }
 }
 
 /// Writes a kernel parameter through the container's procfs.
@@ -162,6 +185,7 @@ fn restrict_path(
     path: &str,
     restrict: fn(&OwnedFd) -> io::Result<()>,
 ) -> Result<(), MountError> {
+    // Only a path that the user has added may lead through symlinks.
     let is_default = MASKED_PATHS.contains(&path) || READONLY_PATHS.contains(&path);
     let resolved =
         if is_default { PathBuf::from(path) } else { paths::resolve_path(root, Path::new(path))? };
@@ -177,7 +201,9 @@ fn restrict_path(
 /// Makes a path read-only. The bind mount inherits the other flags of the mount that contains the
 /// path.
 fn bind_read_only(target: &OwnedFd) -> io::Result<()> {
-    bind_on_fd(target, &descriptor_path(target), true, libc::MOUNT_ATTR_RDONLY)
+    let flags = libc::MOUNT_ATTR_RDONLY;
+    let attributes = Attributes { flags, private: true, ..Attributes::default() };
+    DetachedMount::open_recursive(&descriptor_path(target), attributes)?.attach(target.as_fd())
 }
 
 /// Hides a directory under an empty read-only tmpfs, or another file under `/dev/null`.
@@ -185,6 +211,6 @@ pub fn mask(target: &impl AsFd) -> io::Result<()> {
     if paths::is_directory(target) {
         mount_on_fd(target, "tmpfs", NOSUID_NODEV_NOEXEC | MsFlags::MS_RDONLY, "mode=755")
     } else {
-        bind_on_fd(target, Path::new("/dev/null"), false, libc::MOUNT_ATTR_RDONLY)
+        bind_on_fd(target, Path::new("/dev/null"), libc::MOUNT_ATTR_RDONLY)
     }
 }

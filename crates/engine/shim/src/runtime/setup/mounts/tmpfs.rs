@@ -29,7 +29,12 @@ impl Tmpfs {
         for option in options {
             if let Some(propagation) = mount_flags::propagation(option) {
                 tmpfs.propagation = Some(propagation);
-            } else if !mount_flags::apply(option, &mut tmpfs.flags) {
+                continue;
+            }
+
+            // An option that is not a mount flag is passed to the filesystem.
+            let is_flag = mount_flags::apply(option, &mut tmpfs.flags);
+            if !is_flag {
                 tmpfs.data.push(with_host_id(plan, option));
             }
         }
@@ -45,7 +50,8 @@ impl Tmpfs {
     pub fn set_propagation(&self, root: &Root, mount_point: &OwnedFd) -> io::Result<()> {
         let Some(propagation) = self.propagation else { return Ok(()) };
 
-        // The descriptor refers to the directory that the tmpfs covers.
+        // `mount_point` still refers to the directory that the tmpfs covers, so open the path again
+        // to get the tmpfs itself.
         let path = paths::container_path(root, mount_point).map_err(io::Error::other)?;
         let mounted = paths::open_no_symlinks(root, &path)?.ok_or(io::ErrorKind::NotFound)?;
         open_tree::set_flags(&mounted, propagation)
